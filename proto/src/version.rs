@@ -39,6 +39,8 @@ pub enum Feature {
     PastPrivilege,
     /// A branch's service safe point that names its tables.
     TableClaims,
+    /// Each gateway tells when its transactions with an id have ended. Those of version 8 tell only which ones run.
+    XidLogs,
     /// The extension `unaccent` with the rules of PostgreSQL 18.
     UnaccentRules,
     /// A database that takes the cases of letters from its locale provider everywhere.
@@ -56,6 +58,7 @@ impl Feature {
             | Feature::PortSecret
             | Feature::PastPrivilege
             | Feature::TableClaims
+            | Feature::XidLogs
             | Feature::ProviderCases
             | Feature::UnaccentRules => 9,
             Feature::UpgradeTest => NEXT_FOR_TESTS,
@@ -70,6 +73,7 @@ impl Feature {
             Feature::PortSecret => "a secret between nodes",
             Feature::PastPrivilege => "the privilege to read the past",
             Feature::TableClaims => "keeping the past of single tables",
+            Feature::XidLogs => "logs of transaction ids",
             Feature::UnaccentRules => "creating or updating the extension unaccent",
             Feature::ProviderCases => "the cases of a locale provider",
             Feature::UpgradeTest => "the table that tests upgrades",

@@ -140,6 +140,12 @@ impl Client {
         )
     }
 
+    /// Sends a request to the gateway on the node of `store`. Returns `None` if that does not answer.
+    pub async fn ask_gateway(&self, store: StoreId, body: gateway_request::Body) -> Option<GatewayResponse> {
+        let request = kv_request::Body::Gateway(GatewayRequest { body: Some(body) });
+        into_gateway_responses(self.send_to_stores(vec![store], request).await).ok()?.pop()
+    }
+
     /// Starts a background job on `key`, unless another node runs the same job, or has completed it less than
     /// `interval` ago. This only saves work, and is no lock: nodes that do not answer are ignored.
     pub async fn start_exclusive_job(&self, kind: JobKind, key: Bytes, interval: Duration) -> Option<Job> {

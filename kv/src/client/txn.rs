@@ -63,7 +63,8 @@ impl CommitBound {
         CommitBound(Arc::new(now))
     }
 
-    pub(crate) fn now(&self) -> Timestamp {
+    /// Returns the bound's current value.
+    pub fn now(&self) -> Timestamp {
         (self.0)()
     }
 }

@@ -20,8 +20,10 @@ use std::{
 use bytes::Bytes;
 use catalog::{
     Database,
-    error::{SqlError, SqlState},
+    error::{SqlError, SqlResult, SqlState},
 };
+use futures::future::BoxFuture;
+use kv::LockRelease;
 use parking_lot::Mutex;
 use proto::{
     StoreId, Timestamp,
@@ -42,6 +44,7 @@ use crate::{
     notification::{Notification, PendingNotifications},
     resources::SessionResources,
     sequence::Sequences,
+    xids::{RunningXid, SnapshotRequest, XID_BEING_ASSIGNED, XidSnapshot, Xids},
 };
 
 /// The `tracing` target of the log lines that settings such as `log_statement` turn on. These lines may contain
@@ -59,8 +62,8 @@ const NUMBER_BITS: u32 = 21;
 pub struct Backends {
     next_pid: AtomicU32,
     by_pid: Mutex<BTreeMap<u32, Arc<Backend>>>,
-    /// The ids of this node's latest ended transactions that had one, each with whether it committed. Oldest first.
-    pub outcomes: Mutex<std::collections::VecDeque<(u64, bool)>>,
+    /// The ids of the sessions' transactions.
+    pub xids: Arc<Xids>,
 }
 
 /// The shared state of a session, accessible to other sessions and to the functions that its statements call.
@@ -129,6 +132,11 @@ struct Activity {
     /// The snapshot of a slot that the session's last command has created.
     exported_snapshot: Option<ExportedSnapshot>,
     transaction: Option<TransactionActivity>,
+    /// The id of the open transaction, which SQL functions such as `pg_current_xact_id()` show.
+    xid: Option<Arc<RunningXid>>,
+    is_fetching_xid: bool,
+    /// The last result of `pg_current_snapshot()`.
+    xid_snapshot: Option<(SnapshotRequest, Arc<XidSnapshot>)>,
     progress: Option<Progress>,
     /// How long a lock wait must last to be logged (`deadlock_timeout`); `None` if `log_lock_waits` is off.
     log_lock_waits_after: Option<Duration>,
@@ -180,29 +188,17 @@ struct TransactionActivity {
     read_only: bool,
     /// Start timestamps of the transactions that this DEFERRABLE transaction waits for to get a safe snapshot.
     blockers: Vec<u64>,
-    /// The transaction id that SQL functions such as `pg_current_xact_id()` show; 0 until one is assigned.
-    xid: u64,
-    /// The start time of the statement that has assigned `xid`, in microseconds since 1970.
-    xid_statement_us: u64,
-    /// The commit has begun, so an error no longer proves that the transaction is aborted.
-    is_committing: bool,
-    /// The start time of the statement in which the transaction first read or locked, in microseconds since 1970.
-    first_statement_us: u64,
-    /// The first result of `pg_current_snapshot()`, cached under REPEATABLE READ and SERIALIZABLE.
-    xid_snapshot: Option<String>,
     /// Whether the snapshot is that of a replication slot, whose stream continues what the transaction reads.
     has_slot_snapshot: bool,
 }
 
-/// Whether the result of `pg_current_snapshot()` is available in a REPEATABLE READ or SERIALIZABLE transaction.
-pub enum XidSnapshot {
-    /// An earlier call of `pg_current_snapshot()` in the transaction has returned this text.
-    Known(String),
-    /// The running statement is the first to read or lock, so `pg_current_snapshot()` can still be computed.
-    FirstStatement,
-    /// It is too late to compute `pg_current_snapshot()`: an earlier statement took the transaction's snapshot without
-    /// calling that function.
-    Missed,
+/// Shows in a session's status that it is fetching an id, until it is dropped.
+struct FetchingXid<'a>(&'a Backend);
+
+impl Drop for FetchingXid<'_> {
+    fn drop(&mut self) {
+        self.0.activity.lock().is_fetching_xid = false;
+    }
 }
 
 impl Backends {
@@ -516,19 +512,12 @@ impl Backend {
 
     /// Records the start of a transaction.
     pub fn begins(&self, start_ts: Timestamp, (isolation, read_only): (Isolation, bool), started_us: u64) {
-        let mut activity = self.activity.lock();
-        let first_statement_us = activity.query_started_us;
-        activity.transaction = Some(TransactionActivity {
+        self.activity.lock().transaction = Some(TransactionActivity {
             started_us,
             start_ts,
             isolation,
             read_only,
             blockers: Vec::new(),
-            xid: 0,
-            xid_statement_us: 0,
-            is_committing: false,
-            first_statement_us,
-            xid_snapshot: None,
             has_slot_snapshot: false,
         });
     }
@@ -555,53 +544,48 @@ impl Backend {
         }
     }
 
-    /// Records that the commit of the open transaction has begun.
-    pub fn begins_commit(&self) {
-        self.activity.lock().transaction.iter_mut().for_each(|open| open.is_committing = true);
-    }
-
-    /// Records the end of the transaction. Returns its id, if it has one and its outcome is certain.
-    pub fn ends(&self, committed: bool) -> Option<u64> {
-        let ended = self.activity.lock().transaction.take()?;
-        (ended.xid != 0 && (committed || !ended.is_committing)).then_some(ended.xid)
-    }
-
-    /// The id of the open transaction, if the running statement has assigned it.
-    pub fn new_xid(&self) -> Option<u64> {
-        let activity = self.activity.lock();
-        let open = activity.transaction.as_ref()?;
-        (open.xid != 0 && open.xid_statement_us == activity.query_started_us).then_some(open.xid)
-    }
-
-    /// The id of the open transaction; 0 if it has none.
-    pub fn xid(&self) -> u64 {
-        self.activity.lock().transaction.as_ref().map_or(0, |open| open.xid)
-    }
-
-    /// Records the open transaction's id, so that `pg_current_snapshot()` in other sessions lists it as running.
-    pub fn set_xid(&self, xid: u64) {
+    /// Records the end of the transaction. Returns the result of [`RunningXid::end`], if it has an id.
+    pub fn ends(&self) -> Option<LockRelease> {
         let mut activity = self.activity.lock();
-        let started_us = activity.query_started_us;
-        activity.transaction.iter_mut().for_each(|open| (open.xid, open.xid_statement_us) = (xid, started_us));
+        activity.transaction = None;
+        let xid = activity.xid.take()?;
+        drop(activity);
+        xid.end()
     }
 
-    /// Returns the result of `pg_current_snapshot()` that the open transaction has cached. If there is none, the
-    /// returned variant says whether that result can still be computed.
-    pub fn xid_snapshot(&self) -> XidSnapshot {
+    /// Returns the id of the open transaction; 0 if it has none.
+    pub fn xid(&self) -> u64 {
+        self.activity.lock().xid.as_ref().map_or(0, |xid| xid.get())
+    }
+
+    /// Returns the id of the open transaction, through which it must commit if it has one.
+    pub fn running_xid(&self) -> Option<Arc<RunningXid>> {
+        self.activity.lock().xid.clone()
+    }
+
+    /// Returns the id of the open transaction. If it has none, it gets the result of `assignment`.
+    pub async fn xid_or_assign(&self, assignment: BoxFuture<'_, SqlResult<RunningXid>>) -> SqlResult<Arc<RunningXid>> {
+        if let Some(xid) = self.running_xid() {
+            return Ok(xid);
+        }
+
+        self.activity.lock().is_fetching_xid = true;
+        let _fetching = FetchingXid(self);
+        let xid = Arc::new(assignment.await?);
+        self.activity.lock().xid = Some(Arc::clone(&xid));
+        Ok(xid)
+    }
+
+    /// Returns the last result of `pg_current_snapshot()`, if that was for the same snapshot.
+    pub fn known_xid_snapshot(&self, request: SnapshotRequest) -> Option<Arc<XidSnapshot>> {
         let activity = self.activity.lock();
-        let Some(open) = &activity.transaction else { return XidSnapshot::FirstStatement };
-        match &open.xid_snapshot {
-            Some(text) => XidSnapshot::Known(text.clone()),
-            None if open.first_statement_us == activity.query_started_us => XidSnapshot::FirstStatement,
-            None => XidSnapshot::Missed,
-        }
+        let (known_request, snapshot) = activity.xid_snapshot.as_ref()?;
+        (*known_request == request).then(|| Arc::clone(snapshot))
     }
 
-    /// Keeps the result of `pg_current_snapshot()` for the rest of the open transaction.
-    pub fn keep_xid_snapshot(&self, text: String) {
-        if let Some(open) = &mut self.activity.lock().transaction {
-            open.xid_snapshot = Some(text);
-        }
+    /// Keeps a result of `pg_current_snapshot()` for later calls.
+    pub fn keep_xid_snapshot(&self, request: SnapshotRequest, snapshot: Arc<XidSnapshot>) {
+        self.activity.lock().xid_snapshot = Some((request, snapshot));
     }
 
     /// Tells other sessions that this one uses the replication slot `name`, or is about to.
@@ -643,9 +627,10 @@ impl Backend {
     fn status(&self) -> SessionStatus {
         let activity = self.activity.lock();
         let open = activity.transaction.as_ref();
+        let assigned_xid = activity.xid.as_ref().map_or(0, |xid| xid.get());
         SessionStatus {
             pid: self.pid,
-            xid: open.map_or(0, |open| open.xid),
+            xid: if activity.is_fetching_xid { XID_BEING_ASSIGNED } else { assigned_xid },
             admission_wait: self.cancel.admission_wait(),
             progress: activity.progress.clone(),
             slots: activity.slots.claims.iter().chain(&activity.slots.temporary).cloned().collect(),

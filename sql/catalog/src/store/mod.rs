@@ -30,6 +30,7 @@
 //!   table 42 role mentions  role ‖ database    → number of objects       see `summary`
 //!   table 43 storage owners storage id u64     → database ‖ table's oid
 //!   table 47 configuration  0 u32              → what ALTER SYSTEM sets  see `configuration`
+//!   table 49 xid issuers    store ‖ gateway                              see `xid_issuers`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -54,6 +55,7 @@ pub mod standby;
 pub mod storage_ids;
 pub mod temporary_storage;
 mod writing;
+pub mod xid_issuers;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv::{Client, CommitOptions, CommitTsFloor, Txn};
@@ -122,6 +124,7 @@ const ROLE_MENTIONS: u64 = 42;
 const STORAGE_OWNERS: u64 = 43;
 const STANDBY_MARK: u64 = 44;
 const CONFIGURATION: u64 = 47;
+const XID_ISSUERS: u64 = 49;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
 pub const BACKED_UP: [u64; 13] = [
     DESCRIPTORS,

@@ -90,13 +90,16 @@ impl PreparedStatement {
         register_user_types_with_kernels(&statement);
 
         let query = statement.query();
-        let compile = |target: &tree::Target| fold::expression(target.expr.clone(), None, runtime).map(Scalar::new);
-        // A SELECT with nothing but a select list is compiled here, and later runs without a plan.
-        let expressions = if tree::is_select_list(query) {
-            Some(query.targets.iter().map(compile).collect::<Result<Vec<_>>>()?)
-        } else {
-            None
-        };
+        // A SELECT with nothing but a select list is compiled here, and later runs without a plan. It then has no
+        // snapshot of its own, which it could describe.
+        let mut expressions = None;
+        if tree::is_select_list(query) {
+            let folded = query.targets.iter().map(|target| fold::expression(target.expr.clone(), None, runtime));
+            let folded = folded.collect::<Result<Vec<_>>>()?;
+            if !folded.iter().any(describes_snapshot) {
+                expressions = Some(folded.into_iter().map(Scalar::new).collect());
+            }
+        }
 
         // A procedure may write, so its CALL counts as a writing command.
         let is_call = statement.function_oids().iter().any(|oid| {
@@ -109,6 +112,17 @@ impl PreparedStatement {
             nested: NestedStatement { statement, text: text.to_owned(), is_dynamic, plans: OnceCell::new() },
         }))
     }
+}
+
+/// Returns whether an expression calls `pg_current_snapshot()` or `txid_current_snapshot()`.
+fn describes_snapshot(expr: &tree::Expr) -> bool {
+    let is_call = |expr: &tree::Expr| match &expr.kind {
+        tree::ExprKind::Func(call) => {
+            tree::function(call.oid).is_some_and(|function| function.name.ends_with("_current_snapshot"))
+        }
+        _ => false,
+    };
+    expr.find_local(&is_call).is_some()
 }
 
 /// Makes the user-defined types of a statement known to the kernels, for evaluating its expressions directly.

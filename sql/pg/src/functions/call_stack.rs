@@ -22,11 +22,6 @@ pub fn user_function_calls() -> u64 {
     STARTED.get()
 }
 
-/// Returns whether a user-defined function is running on this thread.
-pub fn is_in_user_function() -> bool {
-    CALLS.get().0 > 0
-}
-
 /// Counts one running call of a user-defined function, and restores the nesting count when dropped.
 pub struct StackGuard {
     outer_state: (usize, usize),

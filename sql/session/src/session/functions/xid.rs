@@ -1,126 +1,114 @@
-//! Transaction ids and snapshots for SQL functions such as `pg_current_xact_id()` (manual, 9.26.8).
+//! The SQL functions about transaction ids, such as `pg_current_xact_id()`. [`gateway::xids`] has the design.
 //!
-//! A transaction gets its id when it asks for it, or changes the schema in a block. The id is a new PD timestamp,
-//! so ids grow in real time on all nodes. The start timestamp is not used, because it may have been prefetched before
-//! the transaction began. A write alone costs no such request: `pg_current_xact_id_if_assigned()` makes it afterwards.
+//! A transaction gets its id when it asks for it, is prepared, or changes the schema in a block. A write alone costs no
+//! such request: `pg_current_xact_id_if_assigned()` makes it afterwards.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    store::prepared::PreparedRecord,
     types::{Datum, FormatSettings, PgType, Text, opaque},
 };
 use gateway::{
     Gateway,
-    backend::{Backend, XidSnapshot},
+    backend::Backend,
+    xids::{RunningXid, SnapshotRequest},
 };
+use kv::Txn;
+use proto::wire::XidStatus;
 
 use crate::session::TransactionAccess;
 
-/// The oid of the type `pg_snapshot`.
-pub(crate) const PG_SNAPSHOT_OID: u32 = 5038;
-/// The oid of the type `txid_snapshot`.
-pub(crate) const TXID_SNAPSHOT_OID: u32 = 2970;
-
-/// The least `xid` of a transaction. The type `xid` has the low 32 bits of an id, and its lower values are special.
-const FIRST_NORMAL_XID: u32 = 3;
-/// The placeholder that other sessions see while a transaction is still fetching its id from PD.
-const XID_BEING_ASSIGNED_MARKER: u64 = u64::MAX;
-/// The pause before `pg_current_snapshot()` polls again, if some transaction is still fetching its id from PD.
-const PENDING_XID_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// The number of ended transactions whose outcome a node remembers, for `pg_xact_status`.
-const MAX_CACHED_XID_STATUSES: usize = 16_384;
-
-/// Returns whether a number can be a transaction id. In PostgreSQL its low 32 bits are never all zero.
-fn is_valid_xid(number: u64) -> bool {
-    number as u32 != 0
+/// Returns whether the result of the function `name` depends on the snapshot of the statement that calls it.
+pub(crate) fn needs_statement_snapshot(name: &str) -> bool {
+    name.starts_with("txid_current") || name.starts_with("pg_current_xact_id") || name == "pg_current_snapshot"
 }
 
-/// Publishes the transaction id `xid` to other sessions when dropped. This clears the "pending" placeholder even if the
-/// request to PD for the id is cancelled.
-struct PublishXidOnDrop<'a> {
-    backend: &'a Backend,
-    xid: u64,
-}
+/// Evaluates a function for which [`needs_statement_snapshot`] holds. `statement` reads at the snapshot of the calling
+/// statement. Without it, the call is like a statement of its own.
+pub(crate) async fn eval_with_snapshot(
+    access: &mut TransactionAccess<'_>,
+    name: &str,
+    statement: Option<&Txn>,
+) -> SqlResult<Datum> {
+    if name.ends_with("_if_assigned") && !has_xid(access) {
+        return Ok(Datum::Null);
+    }
 
-impl Drop for PublishXidOnDrop<'_> {
-    fn drop(&mut self) {
-        self.backend.set_xid(self.xid);
+    let own_statement = access.txn().await?;
+    match name {
+        "pg_current_snapshot" => {
+            current_snapshot(access, statement.unwrap_or(&own_statement), pg::oid::PG_SNAPSHOT).await
+        }
+        "txid_current_snapshot" => {
+            current_snapshot(access, statement.unwrap_or(&own_statement), pg::oid::TXID_SNAPSHOT).await
+        }
+        "txid_current" | "txid_current_if_assigned" => {
+            Ok(Datum::Int8(current_xid(access, statement).await?.cast_signed()))
+        }
+        _ => Ok(Datum::Other(current_xid(access, statement).await?.to_be_bytes().to_vec().into())),
     }
 }
 
 /// Returns the id of the open transaction, and assigns it at the first call.
-pub(crate) async fn current_xid(access: &mut TransactionAccess<'_>) -> SqlResult<u64> {
-    access.txn().await?;
-    assign_xid(access.gateway, access.backend).await
+async fn current_xid(access: &mut TransactionAccess<'_>, statement: Option<&Txn>) -> SqlResult<u64> {
+    // A statement takes its snapshot at its first read. That must not see an id that the statement assigns.
+    if let Some(statement) = statement.filter(|_| access.backend.xid() == 0) {
+        statement.read_ts().await?;
+    }
+    Ok(assign_xid(access.gateway, access.backend).await?.get())
+}
+
+/// Like [`current_xid`], for a transaction that has begun. Does not take its snapshot.
+pub(crate) async fn assign_xid(gateway: &Gateway, backend: &Backend) -> SqlResult<Arc<RunningXid>> {
+    backend.xid_or_assign(gateway.assign_xid()).await
 }
 
 /// Returns whether the open transaction would have an id in PostgreSQL: it has asked for one, has written, or has locked
 /// a row.
-pub(crate) fn has_xid(access: &mut TransactionAccess<'_>) -> bool {
+fn has_xid(access: &mut TransactionAccess<'_>) -> bool {
     if access.backend.xid() != 0 {
         return true;
     }
 
     let Some(open) = access.transaction.as_open_mut() else { return false };
-    let has_written = |txn: &kv::Txn| txn.write_count() > 0 || txn.lock_place() != kv::LockPlace::default();
+    let has_written = |txn: &Txn| txn.write_count() > 0 || txn.lock_place() != kv::LockPlace::default();
     open.pending.is_some() || open.txn.as_ref().is_some_and(has_written)
 }
 
-/// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. It lists the transactions of all nodes.
-pub(crate) async fn current_xid_snapshot(access: &mut TransactionAccess<'_>, type_oid: u32) -> SqlResult<Datum> {
-    access.txn().await?;
-    // Under READ COMMITTED the transaction has no fixed snapshot, so each call computes a new list. Otherwise the first
-    // list is kept for the whole transaction.
-    let text = match (access.get_or_begin_transaction()?.fixed_snapshot(), access.backend.xid_snapshot()) {
-        (None, _) => {
-            // An id that the running statement has assigned is newer than the statement's snapshot.
-            let xmax = match access.backend.new_xid().filter(|_| !pg::is_in_user_function()) {
-                Some(new_xid) => new_xid,
-                None => access.gateway.config().pd.timestamp().await?.0,
-            };
-            snapshot_text(access.gateway, access.backend, xmax).await?
+/// Describes the snapshot at which `statement` reads, as a value of the type `type_oid`.
+async fn current_snapshot(access: &mut TransactionAccess<'_>, statement: &Txn, type_oid: u32) -> SqlResult<Datum> {
+    if access.catalog.is_standby() {
+        let hint = "A standby does not know which transactions run on its source. Call the function there.";
+        return Err(SqlError::unsupported("pg_current_snapshot() on a standby").with_hint(hint));
+    }
+
+    let own_xid = access.backend.xid();
+    let is_as_of = access.transaction.is_as_of();
+    let request = match access.get_or_begin_transaction()?.fixed_snapshot() {
+        Some(read_ts) => SnapshotRequest { read_ts, xmax: read_ts.0, is_as_of },
+        // As in PostgreSQL, `xmin` is the statement's own new id if no other transaction runs.
+        None => {
+            let read_ts = statement.read_ts().await?;
+            SnapshotRequest { read_ts, xmax: read_ts.0.max(own_xid), is_as_of }
         }
-        (Some(_), XidSnapshot::Known(text)) => text,
-        (Some(snapshot), XidSnapshot::FirstStatement) => {
-            let text = snapshot_text(access.gateway, access.backend, snapshot.0).await?;
-            access.backend.keep_xid_snapshot(text.clone());
-            text
-        }
-        // An earlier statement took the snapshot. Which transactions were running then is not recorded, so
-        // `pg_current_snapshot()` cannot be computed any more.
-        (Some(_), XidSnapshot::Missed) => {
-            let feature = "a first pg_current_snapshot() after the statement that took the transaction's snapshot";
-            return Err(SqlError::unsupported(feature).with_hint("Call it in the transaction's first query."));
+    };
+
+    let snapshot = match access.backend.known_xid_snapshot(request) {
+        Some(snapshot) => snapshot,
+        None => {
+            let snapshot = Arc::new(access.gateway.xid_snapshot(request, own_xid).await?);
+            access.backend.keep_xid_snapshot(request, Arc::clone(&snapshot));
+            snapshot
         }
     };
 
     let pg_type = PgType::from_oid(type_oid).ok_or_else(|| SqlError::internal("a snapshot has no type"))?;
-    opaque::parse(&Text::from(text), pg_type.plain(), &FormatSettings::default())
+    opaque::parse(&Text::from(snapshot.to_string()), pg_type.plain(), &FormatSettings::default())
 }
 
-/// Asks all nodes for the transaction id of each session, which is 0 without one. Adds those of prepared transactions.
-async fn running_xids(gateway: &Gateway) -> SqlResult<Vec<u64>> {
-    loop {
-        let gateways = gateway.client().gateways().await?;
-        let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
-        let mut xids = Vec::from_iter(sessions.map(|session| session.xid));
-
-        // Poll again while any transaction is still fetching its id from PD. That id may be below the snapshot's
-        // `xmax`, and must then be listed as running.
-        if !xids.contains(&XID_BEING_ASSIGNED_MARKER) {
-            let transactions = gateway.prepared()?;
-            let prepared = transactions.live(&|_: &PreparedRecord| true).await?;
-            xids.extend(prepared.into_iter().map(|record| record.xid));
-            return Ok(xids);
-        }
-        gateway.config().clock.sleep(PENDING_XID_POLL_INTERVAL).await;
-    }
-}
-
-/// Implements `pg_xact_status`. Fails with 22023 for a future id. Fails with 0A000 for an ended transaction unless
-/// this node remembers it, because outcomes are not stored.
+/// Implements `pg_xact_status`. Fails with 22023 for a future id. Fails with 0A000 for an ended transaction unless a
+/// node remembers it, because outcomes are not stored.
 pub(crate) async fn xid_status(gateway: &Gateway, xid: &Datum) -> SqlResult<Datum> {
     let xid = match xid {
         Datum::Other(bytes) => bytes[..].try_into().map(u64::from_be_bytes).unwrap_or_default(),
@@ -132,61 +120,13 @@ pub(crate) async fn xid_status(gateway: &Gateway, xid: &Datum) -> SqlResult<Datu
         return Ok(if matches!(small, 1 | 2) { Datum::text("committed") } else { Datum::Null });
     }
 
-    if running_xids(gateway).await?.contains(&xid) {
-        return Ok(Datum::text("in progress"));
+    match gateway.xid_status(xid).await? {
+        XidStatus::InProgress => Ok(Datum::text("in progress")),
+        XidStatus::Committed => Ok(Datum::text("committed")),
+        XidStatus::Aborted => Ok(Datum::text("aborted")),
+        XidStatus::Unknown if xid >= gateway.client().timestamp().await?.0 => {
+            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future")))
+        }
+        XidStatus::Unknown => Err(SqlError::unsupported("the status of a transaction whose outcome no node remembers")),
     }
-
-    let outcome = gateway.backends().outcomes.lock().iter().rfind(|(ended_xid, _)| *ended_xid == xid).copied();
-    if let Some((_, committed)) = outcome {
-        return Ok(Datum::text(if committed { "committed" } else { "aborted" }));
-    }
-
-    if xid >= gateway.config().pd.timestamp().await?.0 {
-        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future")));
-    }
-    Err(SqlError::unsupported("the status of a transaction that has ended long ago or on another node"))
-}
-
-/// Remembers how the transaction with this id has ended.
-pub(crate) fn record_xid_status(gateway: &Gateway, xid: u64, committed: bool) {
-    let mut outcomes = gateway.backends().outcomes.lock();
-    if outcomes.len() == MAX_CACHED_XID_STATUSES {
-        outcomes.pop_front();
-    }
-    outcomes.push_back((xid, committed));
-}
-
-/// Like [`current_xid`], for a transaction that has begun. Does not take its snapshot.
-pub(crate) async fn assign_xid(gateway: &Gateway, backend: &Backend) -> SqlResult<u64> {
-    let current_xid = backend.xid();
-    if current_xid != 0 && current_xid != XID_BEING_ASSIGNED_MARKER {
-        return Ok(current_xid);
-    }
-
-    // Publish the placeholder before asking PD, so that no snapshot can miss an id that lies below its `xmax`.
-    let mut assignment = PublishXidOnDrop { backend, xid: 0 };
-    assignment.backend.set_xid(XID_BEING_ASSIGNED_MARKER);
-    let mut xid = 0;
-    while (xid as u32) < FIRST_NORMAL_XID {
-        xid = gateway.config().pd.timestamp().await?.0;
-    }
-    assignment.xid = xid;
-    Ok(assignment.xid)
-}
-
-/// Formats a snapshot as `xmin:xmax:xip_list`. The list has the other running transactions whose id is below
-/// `xmax`.
-async fn snapshot_text(gateway: &Gateway, backend: &Backend, xmax: u64) -> SqlResult<String> {
-    // No transaction has an invalid id, so the next number means the same bound.
-    let xmax = xmax + u64::from(!is_valid_xid(xmax));
-
-    let mut running = running_xids(gateway).await?;
-    running.retain(|xid| (1..xmax).contains(xid));
-    running.sort_unstable();
-    running.dedup();
-
-    let xmin = running.first().copied().unwrap_or(xmax);
-    let session_xid = backend.xid();
-    let others = Vec::from_iter(running.iter().filter(|xid| **xid != session_xid).map(u64::to_string));
-    Ok(format!("{xmin}:{xmax}:{}", others.join(",")))
 }

@@ -15,9 +15,10 @@ use catalog::{
 };
 use pg::{CallScope, Value, authority::Authority, host::StatementHost, session_snapshot::ValueSettings};
 use system::functions;
+use table::reader::Reader;
 
 use super::{SessionHost, nested_reads::invalidate_shared_snapshot};
-use crate::session::Session;
+use crate::session::{Session, functions::xid};
 
 /// The state that a `SessionHost` keeps across the function calls of a statement.
 #[derive(Default)]
@@ -336,6 +337,10 @@ impl pg::Host for SessionHost<'_> {
             }
             Some(value) => value.map_err(outside)?,
             None if name == "current_setting" => self.with_session_for_read(call)?,
+            None if xid::needs_statement_snapshot(name) => self.with_session(|session| {
+                let statement = self.scope.reader.map(Reader::main);
+                self.statement_guard.block_on(xid::eval_with_snapshot(&mut session.transaction(), name, statement))?
+            })?,
             None => self.with_session(call)?,
         };
 
