@@ -7,6 +7,7 @@
 //! | [`table_locks`], [`advisory`] | table locks and advisory locks across the cluster |
 //! | [`liveness`] | whether the session that holds a lock, a slot or an origin is still alive |
 //! | [`prepared`] | prepared transactions |
+//! | [`xids`] | transaction ids, and which of them a snapshot sees |
 //! | [`notify`], [`notification`] | LISTEN and NOTIFY |
 //! | [`sequence`] | the cached values of sequences |
 //! | [`login`] | login rules and password verifiers |
@@ -45,6 +46,7 @@ pub mod table_locks;
 mod temporary;
 pub mod thread;
 mod writers;
+pub mod xids;
 
 use std::{
     sync::{Arc, OnceLock, atomic::Ordering},
@@ -231,6 +233,7 @@ impl Gateway {
             if self.id.set(id).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
                 return Err(SqlError::internal("the gateway was started twice"));
             }
+            self.config.spawn.spawn(xids::remove_lapsed_forever(Arc::downgrade(self), self.config.clone()).boxed());
 
             let watched = Arc::clone(&catalog);
             let backends = Arc::clone(&self.backends);
@@ -686,6 +689,14 @@ impl kv::GatewayService for Gateway {
                 let uses = self.table_lock_uses();
                 let sessions = self.backends.list();
                 GatewayResponse { gateway_id: self.id(), sessions, uses, ..GatewayResponse::default() }
+            }
+            Some(Body::XidReport(request)) => {
+                let xid_report = Some(self.backends.xids.report(request, &*self.config.clock).await);
+                GatewayResponse { gateway_id: self.id(), xid_report, ..GatewayResponse::default() }
+            }
+            Some(Body::XidStatus(request)) => {
+                let xid_status = self.backends.xids.status(request.xid).into();
+                GatewayResponse { xid_status, ..GatewayResponse::default() }
             }
             Some(Body::CallBack(call)) => self.on_lock_announced(call).await,
             Some(Body::HandBack(back)) => {

@@ -87,7 +87,7 @@ pub use functions::{
 };
 
 pub use functions::call_scope::{COPY_ROWS, TransitionRows};
-pub use functions::call_stack::{StackGuard, is_in_user_function, user_function_calls};
+pub use functions::call_stack::{StackGuard, user_function_calls};
 pub use lower::{lower_expr, written_form};
 pub use parse::{
     backslashes, control, copy,

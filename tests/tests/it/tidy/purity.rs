@@ -20,6 +20,7 @@ const PURE: &[&str] = &[
     "kv/src/graphs/",
     "sql/hnsw/src/",
     "sql/cron/src/plan.rs",
+    "sql/gateway/src/xids/log.rs",
     "sql/subscriber/src/watchdog.rs",
     "kv/src/row_cache/",
     "kv/src/sorted_run.rs",

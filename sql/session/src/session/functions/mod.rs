@@ -163,14 +163,7 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         }
         "pg_settings_get_flags" => setting_flags(access.settings, text_argument(arguments, 0).unwrap_or_default()),
         "pg_postmaster_start_time" | "pg_conf_load_time" => Ok(Datum::TimestampTz(access.gateway.started_us() as i64)),
-        "txid_current_if_assigned" | "pg_current_xact_id_if_assigned" if !xid::has_xid(access) => Ok(Datum::Null),
         "txid_status" | "pg_xact_status" => xid::xid_status(access.gateway, &arguments[0]).await,
-        "txid_current" | "txid_current_if_assigned" => Ok(Datum::Int8(xid::current_xid(access).await?.cast_signed())),
-        "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
-            Ok(Datum::Other(xid::current_xid(access).await?.to_be_bytes().to_vec().into()))
-        }
-        "txid_current_snapshot" => xid::current_xid_snapshot(access, xid::TXID_SNAPSHOT_OID).await,
-        "pg_current_snapshot" => xid::current_xid_snapshot(access, xid::PG_SNAPSHOT_OID).await,
         _ if name.ends_with("_size") => {
             let txn = access.transaction.as_open_mut().and_then(|open| open.txn.clone());
             let catalog = access.snapshot();

@@ -65,7 +65,6 @@ use super::{
     protocol::outbox::Outbox,
     settings::{Settings, Values},
 };
-use crate::session::functions::xid;
 
 /// How long to wait for an aborted transaction's locks to be released before sending its error to the client. The wait
 /// is limited because a store may be unreachable.
@@ -614,7 +613,6 @@ impl Session {
         // Other sessions wait for this transaction's table locks by queueing on row locks. Hold those row locks beyond
         // the commit, so that the waiters see the schema change before they proceed.
         let queues = self.transaction.tables.detach(&txn);
-        self.backend.begins_commit();
         self.backend.cancel.set_transaction_timer(None, self.gateway.config());
 
         let local_changes = pending.as_mut().and_then(|pending| self.take_temporary_changes(&txn, pending));
@@ -781,9 +779,10 @@ impl Session {
         self.portals.end_transaction(committed);
         user_types::end_transaction();
 
-        // If the transaction was given an id, make its outcome known to `pg_xact_status`.
-        if let Some(xid) = self.backend.ends(committed) {
-            xid::record_xid_status(&self.gateway, xid, committed);
+        // Like the locks, the transaction's id must be free when the client learns of a rollback.
+        if let Some(xid_end) = self.backend.ends() {
+            let releases = self.transaction.lock_release.take().into_iter().chain([xid_end]);
+            self.transaction.lock_release = Some(futures::future::join_all(releases).map(drop).boxed().shared());
         }
 
         // Stop `transaction_timeout`, release all transaction-level advisory locks, and drop unsent notifications.
@@ -876,7 +875,12 @@ impl TransactionAccess<'_> {
         // The commit timestamp must lie within the catalog lease, beyond which the schema may have changed unnoticed.
         let max_commit_ts =
             (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
-        match txn.commit(CommitOptions { floor, max_commit_ts }).await {
+        let options = CommitOptions { floor, max_commit_ts };
+        let outcome = match self.backend.running_xid() {
+            Some(xid) => xid.commit(txn, options).await,
+            None => txn.commit(options).await,
+        };
+        match outcome {
             Ok(_) => Ok(version),
             Err(error) => Err(self.view().to_sql_error(error)),
         }

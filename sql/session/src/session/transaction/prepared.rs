@@ -118,7 +118,8 @@ impl Session {
 
         // The record has all that another session needs to finish the transaction.
         let mut record = PreparedRecord::named(gid);
-        record.xid = xid::assign_xid(&self.gateway, &self.backend).await?;
+        let xid = xid::assign_xid(&self.gateway, &self.backend).await?;
+        record.xid = xid.get();
         record.owner = self.snapshot().user();
         record.database = self.backend.database.id;
         record.prepared_us = self.gateway.now_us();
@@ -134,7 +135,7 @@ impl Session {
         if let Some(recorder) = ChangeRecorder::of(&txn) {
             recorder.finish(&txn, &self.catalog.of(self.backend.database.id))?;
         }
-        self.backend.begins_commit();
+        xid.begin_prepare(self.catalog.bound(&self.transaction.fence))?;
         self.backend.cancel.set_transaction_timer(None, self.gateway.config());
 
         // `queues` are the row locks on which others wait for this session's table locks. `bound` is the latest
@@ -154,7 +155,6 @@ impl Session {
 
         // Settings treat PREPARE as a commit, but the transaction's id and its written rows have no outcome yet.
         self.transaction.cumulative.counters.discard_transactional_counts();
-        self.backend.set_xid(0);
         self.reset_after_transaction(true);
         self.transaction.tables.end(queues);
         if let Some(release) = txn.lock_release() {
@@ -232,7 +232,7 @@ impl Session {
         let transactions = self.gateway.prepared()?;
         let record = transactions.finish(gid, commits, &authorize).await.map_err(finish_error)?;
         // Make the outcome known to `pg_xact_status` and to the `pg_stat_*` views.
-        xid::record_xid_status(&self.gateway, record.xid, commits);
+        self.gateway.backends().xids.note_finished(record.xid, commits);
         self.transaction.cumulative.counters.end_prepared(&record.row_counts, commits);
         Ok(tag)
     }
