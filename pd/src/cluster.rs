@@ -29,7 +29,7 @@ use crate::{ClockReading, placement_rules::PlacementRules, rules::DOWN_AFTER_MS}
 pub const DISCONNECTED_AFTER_MS: u64 = 5_000;
 /// How long a new PD that has heard from a majority of the stores waits for the others before it plans anything.
 pub const SETTLE_MS: u64 = 2 * DISCONNECTED_AFTER_MS;
-/// The log disk's slowness score (0 to 100) from which a store counts as slow and is not given leaders.
+/// The slowness score (0 to 100) from which a store counts as slow and is not given leaders.
 const SLOW_FROM: u32 = 50;
 /// A slow store counts as healthy again below this score. The hysteresis keeps leaders from moving back and forth.
 const WELL_BELOW: u32 = 35;
@@ -675,6 +675,12 @@ impl Cluster {
     /// Returns the stores from which PD expects heartbeats: those that were neither removed nor replaced.
     pub fn expected_ids(&self) -> Vec<StoreId> {
         self.stores.iter().filter(|(_, view)| view.is_expected()).map(|(id, _)| *id).collect()
+    }
+
+    /// Returns whether the store's slow score is above that at which a slow store counts as healthy again.
+    pub fn is_nearly_slow(&self, store: StoreId) -> bool {
+        let report = self.stores.get(&store).and_then(|view| view.report.as_ref());
+        report.is_some_and(|report| report.slow_score >= WELL_BELOW)
     }
 
     /// Returns whether the region is PD's own, and the store should not lead it because its wall clock is far off.

@@ -1,7 +1,7 @@
 //! Moves leaders, including PD's, off stores that are draining, removed or stopping, or whose disk is slow or full.
 //! Moves PD off a store whose wall clock is far off.
 
-use proto::wire::StoreState;
+use proto::{StoreId, wire::StoreState};
 
 use crate::{
     operator::{Kind, Plan, Step},
@@ -10,6 +10,7 @@ use crate::{
 };
 
 const RULE: &str = "evict-leader";
+const SLOW_DISK: &str = "has a slow disk";
 
 /// Plans leader transfers off stores that are draining, removed, stopping, slow or full, within the concurrency limits.
 pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
@@ -27,7 +28,10 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
 
         let from = site.store;
         let left = site.leaders;
-        let Some(to) = best_leader(&scheduling_view, view, &[from]) else { continue };
+        // Stores with equal disks and equal writes become slow one after another, and a move would gain nothing.
+        let is_no_better = |store: &StoreId| cause == SLOW_DISK && scheduling_view.cluster.is_nearly_slow(*store);
+        let unfit_stores = Vec::from_iter(view.voters().map(|peer| peer.store).filter(is_no_better).chain([from]));
+        let Some(to) = best_leader(&scheduling_view, view, &unfit_stores) else { continue };
         if store_cause.is_none() && has_wrong_clock(to) {
             continue;
         }
@@ -49,7 +53,7 @@ fn eviction_reason(site: &StoreStats) -> Option<&'static str> {
         StoreState::Full => Some("has a full disk"),
         StoreState::Damaged => Some("has a damaged file"),
         _ if site.stopping => Some("is about to stop"),
-        _ if site.slow => Some("has a slow disk"),
+        _ if site.slow => Some(SLOW_DISK),
         _ => None,
     }
 }
