@@ -1,10 +1,14 @@
-//! Flow control: delays writes in proportion to their size while compaction or a follower is behind. Pure logic,
+//! Flow control: delays writes in proportion to their size while a state engine or a follower is behind. Pure logic,
 //! without I/O.
 //!
-//! RocksDB stalls the store loop once its limits are reached, and a follower that lags beyond the retained log needs a
-//! snapshot. Well before either happens, each write is delayed by a time proportional to its bytes and to the square of
-//! the backlog. Small writes have their own queue and ignore follower lag, so one slow store does not slow short
-//! transactions.
+//! A store refuses proposals once its [debt](raftstore::debt) is too high, and a follower that lags beyond the
+//! retained log needs a snapshot. Well before either happens, each write is delayed by a time proportional to its bytes
+//! and to the square of a *pressure*. That of large writes grows steeply towards the debt at which they stop, so their
+//! rate settles at what the disk takes, however slow it is. Smaller writes have their own queues, a least rate, and
+//! ignore followers outside the quorum. So neither a bulk load nor one slow store holds short transactions up.
+//!
+//! A request can wait only briefly. At a high debt, the rest of its delay falls on the group's next writes, which
+//! are refused until it has passed. So more writers do not write more.
 //!
 //! *Pacing* protects the latency of short transactions. While they commit, a large transaction's work comes in small
 //! pieces, and the store pauses after each for a multiple of its duration. The pauses of parallel requests add up.
@@ -18,15 +22,23 @@ use std::{
 };
 
 use proto::{LogIndex, RegionId, Timestamp};
-use raftstore::Instant;
+use raftstore::{
+    Instant,
+    debt::{HIGH_DEBT, LARGE_WRITES_STOP_DEBT, RegionDebt},
+};
 
 use crate::resource_group::Share;
 
 /// A write with at least this many bytes counts as large.
 pub(crate) const LARGE_WRITE_BYTES: usize = 32 << 10;
-/// The write rate allowed when the backlog is at its maximum, in bytes per second. Small and large writes each get this
-/// rate.
-const MIN_BYTES_PER_SECOND: f64 = (4 << 20) as f64;
+/// A write with fewer bytes counts as tiny. It does not wait behind a stream of writes that are just below large.
+const TINY_WRITE_BYTES: usize = 2 << 10;
+/// The rate of each queue at a pressure of 1, in bytes per second.
+const BYTES_PER_SECOND_AT_UNIT_PRESSURE: f64 = (4 << 20) as f64;
+/// The highest debt that writes below [`LARGE_WRITE_BYTES`] feel. It leaves each of their queues 256 KiB/s.
+const MAX_DEBT_OF_SMALL_WRITES: u32 = 80;
+/// The longest that one write keeps the next out. It leaves a commit several turns before its client gives up.
+const MAX_WRITE_COST: Duration = Duration::from_secs(3);
 /// The maximum delay of a write: half of the client's first request timeout.
 const MAX_WRITE_DELAY: Duration = Duration::from_millis(500);
 /// Two thresholds for a follower's replication lag, in bytes. Writes are delayed above the first. The delay is longest
@@ -76,30 +88,54 @@ struct FairQueue {
 }
 
 impl FairQueue {
-    /// Returns how long work must wait that would take `delay` if it had the queue to itself.
-    fn enqueue(&mut self, now: Instant, share: Share, delay: Duration) -> Duration {
+    /// Returns how long work must wait that would take `delay` if it had the queue to itself. The group's line then
+    /// ends in at most `limit`.
+    fn enqueue(&mut self, now: Instant, share: Share, delay: Duration, limit: Duration) -> Duration {
         self.lines.retain(|_, (_, ends_at)| *ends_at > now);
         let starts_at = self.lines.remove(&share.group).map_or(now, |(_, ends_at)| ends_at);
 
         let other_weights: f64 = self.lines.values().map(|(weight, _)| f64::from(*weight)).sum();
         let slowdown = 1.0 + other_weights / f64::from(share.weight);
-        let ends_at = (starts_at + delay.min(MAX_WRITE_DELAY).mul_f64(slowdown)).min(now + MAX_WRITE_DELAY);
+        let ends_at = (starts_at + delay.min(limit).mul_f64(slowdown)).min(now + limit);
         self.lines.insert(share.group, (share.weight, ends_at));
-        ends_at.since(now)
+        ends_at.since(now).min(MAX_WRITE_DELAY)
     }
 
-    /// Returns how long a write must wait. `pressure` is the backlog of compaction or replication, from 0 to 1.
-    fn enqueue_write(&mut self, now: Instant, share: Share, bytes: usize, pressure: f64) -> Duration {
+    /// Returns how long a write must wait, or `None` if its turn is too far off. `debt` is that of its region's quorum.
+    fn enqueue_write(
+        &mut self,
+        now: Instant,
+        share: Share,
+        bytes: usize,
+        pressure: f64,
+        debt: u32,
+    ) -> Option<Duration> {
         if pressure == 0.0 {
-            return Duration::ZERO;
+            return Some(Duration::ZERO);
         }
-        self.enqueue(now, share, Duration::from_secs_f64(bytes as f64 * pressure * pressure / MIN_BYTES_PER_SECOND))
+
+        // A refused commit may run out of time, which only an overloaded quorum justifies.
+        let delay = Duration::from_secs_f64(bytes as f64 * pressure * pressure / BYTES_PER_SECOND_AT_UNIT_PRESSURE);
+        if debt < HIGH_DEBT {
+            return Some(self.enqueue(now, share, delay, MAX_WRITE_DELAY));
+        }
+
+        if self.lines.get(&share.group).is_some_and(|(_, ends_at)| *ends_at > now + MAX_WRITE_DELAY) {
+            return None;
+        }
+        Some(self.enqueue(now, share, delay, MAX_WRITE_DELAY + MAX_WRITE_COST))
     }
+}
+
+/// Returns the pressure of a debt below [`LARGE_WRITES_STOP_DEBT`]. It is 1 at half of that.
+fn pressure_of_debt(debt: u32) -> f64 {
+    f64::from(debt) / f64::from(LARGE_WRITES_STOP_DEBT - debt)
 }
 
 /// The flow control state of one store.
 #[derive(Default)]
 pub(crate) struct FlowControl {
+    tiny_writes: FairQueue,
     small_writes: FairQueue,
     large_writes: FairQueue,
     /// For each region, the large writes that a follower may still lack. Each entry has the commit index at the time of
@@ -130,29 +166,33 @@ impl FlowControl {
         duration: Duration,
         keys: usize,
     ) -> Duration {
-        self.bulk_pauses.enqueue(now, share, work.pause_duration(duration, keys))
+        self.bulk_pauses.enqueue(now, share, work.pause_duration(duration, keys), MAX_WRITE_DELAY)
     }
 
-    /// Returns the delay of a small write. `compaction_debt` is 0 to 100.
+    /// Returns the delay of a small write, or `None` if it is refused. `debt` is that of its region's quorum.
     pub(crate) fn small_write_delay(
         &mut self,
         now: Instant,
         share: Share,
         bytes: usize,
-        compaction_debt: u32,
-    ) -> Duration {
-        self.small_writes.enqueue_write(now, share, bytes, f64::from(compaction_debt) / 100.0)
+        debt: u32,
+    ) -> Option<Duration> {
+        let queue = if bytes < TINY_WRITE_BYTES { &mut self.tiny_writes } else { &mut self.small_writes };
+        queue.enqueue_write(now, share, bytes, pressure_of_debt(debt.min(MAX_DEBT_OF_SMALL_WRITES)), debt)
     }
 
-    /// Returns the delay of a large write to a region.
+    /// Returns the delay of a large write to a region, or `None` if it is refused.
     pub(crate) fn large_write_delay(
         &mut self,
         now: Instant,
         share: Share,
         bytes: usize,
-        compaction_debt: u32,
+        debt: RegionDebt,
         (region, log): (RegionId, Replication),
-    ) -> Duration {
+    ) -> Option<Duration> {
+        if debt.quorum >= LARGE_WRITES_STOP_DEBT {
+            return None;
+        }
         if self.unreplicated_write_sizes.len() >= MAX_TRACKED_REGIONS {
             self.unreplicated_write_sizes.clear();
         }
@@ -166,15 +206,19 @@ impl FlowControl {
         // are still waiting for the quorum.
         let committed = writes.iter().filter(|(after, _)| *after < log.committed);
         let lag: usize = committed.map(|(_, bytes)| bytes).sum();
+
+        // The lag's pressure rises from 0 at the low threshold to 1 at the high one. A store outside the quorum gives no
+        // more either, so that it cannot stop the region.
+        let lag_pressure = (lag.clamp(low, high) - low) as f64 / (high - low) as f64;
+        let debt_pressure = pressure_of_debt(debt.quorum.max(debt.highest.min(HIGH_DEBT)));
+        let delay = self.large_writes.enqueue_write(now, share, bytes, lag_pressure.max(debt_pressure), debt.quorum)?;
+
         // Beyond the longest delay, further entries would only take memory.
         if lag > high || writes.len() > 2 * high / LARGE_WRITE_BYTES {
             writes.pop_front();
         }
         writes.push_back((log.committed, bytes));
-
-        // The pressure rises from 0 at the low threshold to 1 at the high one. The worse of the two backlogs decides.
-        let pressure = (lag.clamp(low, high) - low) as f64 / (high - low) as f64;
-        self.large_writes.enqueue_write(now, share, bytes, pressure.max(f64::from(compaction_debt) / 100.0))
+        Some(delay)
     }
 }
 
@@ -190,36 +234,58 @@ mod tests {
         (REGION, Replication { committed: LogIndex(committed), replicated: LogIndex(replicated) })
     }
 
-    /// Returns the MiB that one writer writes in ten seconds, if each write takes 10 ms plus its delay.
-    fn throughput(compaction_debt: u32) -> u64 {
+    fn debt(debt: u32) -> RegionDebt {
+        RegionDebt { quorum: debt, highest: debt }
+    }
+
+    /// Returns the MiB that `writers` write in 100 s, if each attempt takes 10 ms plus its delay.
+    fn throughput(writers: usize, debt: RegionDebt) -> u64 {
         let mut control = FlowControl::default();
-        let mut now = Instant::default();
+        let mut times = vec![Instant::default(); writers];
         let mut written = 0;
-        while now.0 < Duration::from_secs(10) {
-            now = now
-                + Duration::from_millis(10)
-                + control.large_write_delay(now, TENANT, MIB, compaction_debt, log(written, written));
-            written += 1;
+        while let Some(now) = times.iter_mut().min()
+            && now.0 < Duration::from_secs(100)
+        {
+            let delay = control.large_write_delay(*now, TENANT, MIB, debt, log(written, written));
+            *now = *now + Duration::from_millis(10) + delay.unwrap_or_default();
+            written += u64::from(delay.is_some());
         }
         written
     }
 
     #[test]
-    fn a_writer_slows_down_step_by_step_with_the_compaction_debt() {
-        assert_eq!([0, 10, 25, 50, 100].map(throughput), [1000, 800, 391, 138, 39]);
+    fn a_writer_slows_down_step_by_step_with_the_debt() {
+        let mib = [0, 25, 50, 75, 99, 100, 150].map(|percent| throughput(1, debt(percent)));
+        assert_eq!(mib, [10_000, 2648, 385, 45, 29, 0, 0]);
+    }
+
+    #[test]
+    fn more_writers_write_no_more() {
+        assert_eq!(throughput(50, debt(75)), throughput(1, debt(75)));
+    }
+
+    #[test]
+    fn a_store_outside_the_quorum_slows_large_writes_but_never_stops_them() {
+        let minority = RegionDebt { quorum: 0, highest: 150 };
+        assert_eq!(throughput(1, minority), throughput(1, debt(50)));
+
+        let mut control = FlowControl::default();
+        assert!(
+            (0..50).all(|_| control.large_write_delay(Instant::default(), TENANT, MIB, minority, log(1, 1)).is_some())
+        );
     }
 
     #[test]
     fn a_lagging_follower_delays_large_writes_only_until_it_has_caught_up() {
         let mut control = FlowControl::default();
         let at = |index| Instant(Duration::from_secs(index));
-        let delays =
-            Vec::from_iter((0..200).map(|index| control.large_write_delay(at(index), TENANT, MIB, 0, log(index, 0))));
+        let delay = |index| control.large_write_delay(at(index), TENANT, MIB, debt(0), log(index, 0)).unwrap();
+        let delays = Vec::from_iter((0..200).map(delay));
         assert!(delays[16].is_zero() && !delays[17].is_zero() && delays.is_sorted());
         assert_eq!(delays[199], Duration::from_millis(250));
         assert!(control.unreplicated_write_sizes[&REGION].len() < 70);
-        assert_eq!(control.small_write_delay(at(199), TENANT, 1000, 0), Duration::ZERO);
-        assert_eq!(control.large_write_delay(at(200), TENANT, MIB, 0, log(200, 195)), Duration::ZERO);
+        assert_eq!(control.small_write_delay(at(199), TENANT, 1000, 0), Some(Duration::ZERO));
+        assert_eq!(control.large_write_delay(at(200), TENANT, MIB, debt(0), log(200, 195)), Some(Duration::ZERO));
     }
 
     #[test]
@@ -250,9 +316,12 @@ mod tests {
     fn writes_queue_behind_each_other_up_to_a_bound() {
         let mut control = FlowControl::default();
         let now = Instant::default();
-        let delays = [0; 3].map(|_| control.large_write_delay(now, TENANT, MIB, 100, log(1, 1)));
-        assert_eq!(delays, [Duration::from_millis(250), MAX_WRITE_DELAY, MAX_WRITE_DELAY]);
-        assert!(control.small_write_delay(now, TENANT, 1000, 100) < Duration::from_millis(1));
+        let delays = [0; 4].map(|_| control.large_write_delay(now, TENANT, MIB, debt(50), log(1, 1)));
+        assert_eq!(delays, [Some(Duration::from_millis(250)), Some(MAX_WRITE_DELAY), Some(MAX_WRITE_DELAY), None]);
+
+        let admitted = (0..100).filter_map(|_| control.small_write_delay(now, TENANT, 16 << 10, 120)).count();
+        assert_eq!(admitted, 9);
+        assert_eq!(control.small_write_delay(now, TENANT, 1024, 120), Some(Duration::from_secs(1) / 256));
     }
 
     #[test]
@@ -267,7 +336,7 @@ mod tests {
             && now.0 < Duration::from_secs(20)
         {
             // The next write arrives just before the last one's delay ends, as those of parallel requests do.
-            let delay = control.small_write_delay(*now, *share, 20_000, 100);
+            let delay = control.small_write_delay(*now, *share, 20_000, 50).unwrap();
             *now = *now + (delay - Duration::from_micros(1));
             *written.entry(share.group).or_default() += 20_000;
         }

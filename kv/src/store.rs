@@ -8,6 +8,7 @@ use bytes::Bytes;
 use proto::{Batch, Epoch, KeyRange, LogIndex, Region, RegionId, StoreId, Timestamp, wire::RegionError};
 use raftstore::{
     ProposeError, RegionSnapshot, ReplicaStatus, ReplicaView, StoreHandle, Target,
+    debt::RegionDebt,
     engine::{EngineError, Observer, Snapshot, SortedRecords},
 };
 
@@ -59,8 +60,10 @@ pub trait RegionStore: Send + Sync + 'static {
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError>;
     /// Roughly the bytes that a range takes on this store's disk.
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError>;
-    /// Returns how far the engine's compaction lags behind the writes, from 0 (not at all) to 100.
-    fn compaction_debt(&self) -> u32;
+    /// Returns how far the state engines of a region's stores are behind the writes.
+    fn region_debt(&self, _region: RegionId) -> RegionDebt {
+        RegionDebt::default()
+    }
     /// Reports that the engine has failed a read of `region`. Returns whether another replica may serve it soon.
     fn read_failed(&self, _region: RegionId) -> bool {
         false
@@ -101,8 +104,8 @@ impl RegionStore for StoreHandle {
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError> {
         StoreHandle::approximate_bytes(self, range)
     }
-    fn compaction_debt(&self) -> u32 {
-        StoreHandle::compaction_debt(self)
+    fn region_debt(&self, region: RegionId) -> RegionDebt {
+        StoreHandle::region_debt(self, region)
     }
     fn replication(&self, region: RegionId) -> Option<Replication> {
         let ReplicaStatus { committed, progress, .. } = self.status(region)?;

@@ -48,13 +48,16 @@ impl RegionError {
     /// The error for an overloaded store. `description` names the queue that is full, and the caller retries after
     /// `backoff_ms`.
     pub fn server_busy(description: &str, backoff_ms: u64) -> Self {
-        Self::from_kind(Kind::ServerBusy(wire::ServerBusy { backoff_ms }), format!("{description} is full"))
+        Self::from_kind(
+            Kind::ServerBusy(wire::ServerBusy { backoff_ms, is_throttled: false }),
+            format!("{description} is full"),
+        )
     }
     /// The error for a request to a region that is being merged into its neighbour. The caller retries after the merge.
     pub fn merging(region: RegionId) -> Self {
         // The backoff is minimal, because the retried request waits for the merge on the store.
         Self::from_kind(
-            Kind::ServerBusy(wire::ServerBusy { backoff_ms: 1 }),
+            Kind::ServerBusy(wire::ServerBusy { backoff_ms: 1, is_throttled: false }),
             format!("region {} is being merged into its neighbour", region.0),
         )
     }

@@ -5,13 +5,14 @@
 //! event. The core holds back acknowledgements, votes and replies until that event arrives. So the core, and not the
 //! driver, guarantees that data is durable before it is acknowledged.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use proto::{Epoch, KeyRange, LogIndex, PeerId, Region, RegionId, StoreId, Timestamp, wire};
 use raft::eraftpb::{ConfChangeV2, Entry};
 
 use crate::{
     api::{AdminError, NewRegion, PeerChange, PeerProgress, ProposeError, Target},
+    debt::StoreDebts,
     keys::Tombstone,
     log::{LogBatch, Position},
     region::{ReplicaView, resolved_ts::ResolvedTsMark},
@@ -63,6 +64,10 @@ pub enum Event {
     SnapshotTaken(RegionId),
     /// The number of free bytes on the disk.
     DiskFree(u64),
+    /// This store's new [debt](crate::debt).
+    Debt(u32),
+    /// The state engine has been slow for this much more time.
+    EngineSlow(Duration),
     /// Whether this store cannot reach PD although its peers can.
     LacksPd(bool),
     /// This store must be replaced for a damaged file, so other stores should lead.
@@ -152,8 +157,10 @@ pub struct Effects {
     pub maintenance: bool,
     /// The snapshot tasks, to run in the background.
     pub snapshots: Vec<SnapshotTask>,
-    /// How slow the log's disk is, from 0 (healthy) to 100, if that was recomputed.
+    /// How slow the log or the state engine is, from 0 (healthy) to 100, if that was recomputed.
     pub slow_score: Option<u32>,
+    /// The debts of this store and its peers, if they have changed.
+    pub debts: Option<StoreDebts>,
     /// The disk space level of this store, to publish through the `StoreHandle`.
     pub room: wire::DiskRoom,
     /// A sign that this store or a quorum of others has lost acknowledged entries.

@@ -21,6 +21,7 @@
 //!   is durable, and loads replicas at startup. Other threads reach it through [`StoreHandle`].
 //! - [`snapshot`]: building, sending and installing a region's state as files, in production and in the simulator.
 //! - [`verify`]: checks that a region's replicas hold the same data at the same log index.
+//! - [`debt`]: which writes a store holds back while its state engine is behind.
 //! - [`damage`]: what a store may still do when its files are damaged.
 //! - [`encryption`]: the keys and formats with which both engines encrypt their files.
 //! - [`read_errors`]: reads that the disk has failed, which are repeated before they count as damage.
@@ -43,6 +44,7 @@ pub mod apply;
 pub mod clock;
 pub mod config;
 pub mod damage;
+pub mod debt;
 pub mod driver;
 pub mod effect;
 pub mod encryption;

@@ -74,7 +74,9 @@ pub struct Metrics {
     pub(crate) regions_per_log_write: Histogram,
     pub(crate) log_write_bytes: Histogram,
     pub(crate) disk_slow_score: IntGauge,
+    pub(crate) flush_debt: IntGauge,
     pub(crate) compaction_debt: IntGauge,
+    pub(crate) apply_debt: IntGauge,
     pub(crate) disk_space_level: IntGauge,
     pub(crate) apply_seconds: Histogram,
     pub(crate) applied_entries: [IntCounter; 2],
@@ -141,9 +143,11 @@ impl Metrics {
                 SIZE_BUCKETS,
             ),
             disk_slow_score: factory
-                .gauge("slow_score", "How slow the log's disk is, 0 to 100; from 50 on others lead."),
+                .gauge("slow_score", "How slow the log or the state engine is, 0 to 100; from 50 on others lead."),
             compaction_debt: factory
-                .gauge("compaction_debt", "How far compaction is behind, 0 to 100; above 0 writes are delayed."),
+                .gauge("compaction_debt", "How far compaction is behind, 0 to 150; above 0 writes are delayed."),
+            flush_debt: factory.gauge("flush_debt", "How far flushes are behind, on the scale of compaction_debt."),
+            apply_debt: factory.gauge("apply_debt", "How far applying is behind, on the scale of compaction_debt."),
             disk_space_level: factory.gauge(
                 "disk_room",
                 "0: enough. 1: below the reserve, others lead. 2: below half of it. 3: nothing is appended.",

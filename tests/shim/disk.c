@@ -6,6 +6,10 @@
  *     stall       none ends before the file says something else
  *     fail        each ends with EIO
  *
+ * Or it says what `write` does to a file whose path matches PATTERN, in which * also matches a slash:
+ *
+ *     slow-writes MS PATTERN    each takes so much longer, or until the file says something else
+ *
  * Or it says what reads do:
  *
  *     unreadable SUBSTRING    each read and pread of a file with SUBSTRING in its path ends with EIO
@@ -25,6 +29,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <limits.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -39,6 +44,7 @@
 #define FDS 65536
 /* How often a stalled sync looks whether it may go on. */
 #define LOOK_MS 5
+#define SLOW_WRITE_LOOK_MS 50
 #define FAULT_BYTES 512
 
 /* One past the last byte written through this descriptor; 0: ask the file. */
@@ -133,6 +139,21 @@ static int suffer(void) {
   }
 }
 
+static void delay_write(int fd) {
+  char text[FAULT_BYTES], path[PATH_MAX], later[FAULT_BYTES];
+  read_fault(text);
+  if (strncmp(text, "slow-writes ", 12) != 0 || !path_of(fd, path)) return;
+
+  char *pattern;
+  long ms = strtol(text + 12, &pattern, 10);
+  if (*pattern != ' ' || fnmatch(pattern + 1, path, 0) != 0) return;
+  for (; ms > 0; ms -= SLOW_WRITE_LOOK_MS) {
+    sleep_ms(ms < SLOW_WRITE_LOOK_MS ? ms : SLOW_WRITE_LOOK_MS);
+    read_fault(later);
+    if (strcmp(text, later) != 0) return;
+  }
+}
+
 /* Whether a read must fail. Sets errno if so. */
 static int is_unreadable(int fd) {
   char text[FAULT_BYTES], path[PATH_MAX];
@@ -176,6 +197,7 @@ ssize_t pwrite64(int fd, const void *data, size_t size, off_t at) {
 ssize_t pwrite(int fd, const void *data, size_t size, off_t at) { return pwrite64(fd, data, size, at); }
 
 ssize_t write(int fd, const void *data, size_t size) {
+  delay_write(fd);
   ssize_t done = real_write(fd, data, size);
   if (done > 0 && fd >= 0 && fd < FDS) {
     off_t at = lseek(fd, 0, SEEK_CUR);

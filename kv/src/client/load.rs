@@ -207,7 +207,7 @@ impl Client {
             let timeout = backoff.attempt_timeout() * (1 + (region_rows.bytes().len() >> 21) as u32);
             let attempt = self.send_once(&route, Body::Load(request), timeout, deadline).await;
             // A large request may be slow under load, so its first few timeouts do not use up the deadline.
-            if region_rows.bytes().len() >= MAX_REQUEST_BYTES {
+            if region_rows.bytes().len() >= MAX_REQUEST_BYTES || attempt.is_throttled() {
                 deadline = self.renew_deadline(deadline, &attempt, &backoff);
             }
 

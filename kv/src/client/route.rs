@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use proto::{
     KeyRange, PROTOCOL_VERSION, Region, StoreId, Term,
-    wire::{KvRequest, NewestReads, RegionStatus, RequestHeader, kv_request::Body},
+    wire::{KvRequest, NewestReads, RegionStatus, RequestHeader, kv_request::Body, region_error::Kind},
 };
 use raftstore::Instant;
 
@@ -18,6 +18,8 @@ pub(crate) struct Deadline(pub(crate) Instant);
 
 /// No request is sent with less than this time left before the deadline: the response would come too late.
 const MIN_TIME_LEFT_TO_SEND: Duration = Duration::from_millis(1);
+/// A write that flow control refuses is sent again only with this much time left: enough for a pause and a delay.
+const MIN_TIME_LEFT_WHEN_THROTTLED: Duration = Duration::from_secs(1);
 
 /// The result of one attempt to send a request.
 // The large `Reply` is not boxed: on the hot path, moving it twice is cheaper than an allocation.
@@ -31,11 +33,20 @@ pub(crate) enum AttemptOutcome {
         pause: Option<Duration>,
         /// Why the attempt failed. It becomes the error message if the deadline passes.
         why: String,
+        /// Whether flow control has refused the request.
+        is_throttled: bool,
     },
     /// The response was lost, and the request may have been executed.
     Lost(String),
     /// Retrying can't help.
     Failed(Error),
+}
+
+impl AttemptOutcome {
+    /// Returns whether flow control has refused a write. The store is then healthy, but wants the writer to be slower.
+    pub(crate) fn is_throttled(&self) -> bool {
+        matches!(self, AttemptOutcome::Again { is_throttled: true, .. })
+    }
 }
 
 impl Client {
@@ -216,12 +227,12 @@ impl Client {
                     self.update_store_and_region_info(route, &mut reply);
                     AttemptOutcome::Answer(reply)
                 }
-                Some(error) => self.on_region_error(route, error),
+                Some(error) => self.on_region_error(route, error, deadline),
             },
             Err(RpcError::Unreachable(store, reason)) => {
                 self.inner.region_map.write().on_silence(route);
                 let reason = format!("{}: store {store} is unreachable: {reason}", route.region.id);
-                AttemptOutcome::Again { pause: Some(Duration::ZERO), why: reason }
+                AttemptOutcome::Again { pause: Some(Duration::ZERO), why: reason, is_throttled: false }
             }
             Err(RpcError::Lost(store, reason)) => {
                 self.inner.region_map.write().on_silence(route);
@@ -273,16 +284,27 @@ impl Client {
     }
 
     /// Updates the region map from a store's refusal, and returns whether and when the request may be sent again.
-    fn on_region_error(&self, route: &Route, error: proto::wire::RegionError) -> AttemptOutcome {
+    fn on_region_error(&self, route: &Route, error: proto::wire::RegionError, deadline: Deadline) -> AttemptOutcome {
         let decision = self.inner.region_map.write().on_error(route, &error);
         let reason = format!("{} on {}: {error}", route.region.id, route.store);
+
+        // The last refusal ends the operation, so that its error names the cause and not only a timeout.
+        let is_throttled = matches!(&error.kind, Some(Kind::ServerBusy(busy)) if busy.is_throttled);
+        if is_throttled && self.time_until(deadline) < MIN_TIME_LEFT_WHEN_THROTTLED {
+            return AttemptOutcome::Failed(Error::Unavailable(reason));
+        }
+
         match decision {
-            RetryDecision::Retry => AttemptOutcome::Again { pause: None, why: reason },
-            RetryDecision::Pause(ms) => AttemptOutcome::Again { pause: Some(Duration::from_millis(ms)), why: reason },
+            RetryDecision::Retry => AttemptOutcome::Again { pause: None, why: reason, is_throttled: false },
+            RetryDecision::Pause(ms) => {
+                AttemptOutcome::Again { pause: Some(Duration::from_millis(ms)), why: reason, is_throttled }
+            }
             RetryDecision::Unknown => AttemptOutcome::Lost(reason),
             RetryDecision::DiskFull => AttemptOutcome::Failed(Error::DiskFull(reason)),
             // Only this attempt has timed out. The operation's own deadline is checked before the next attempt.
-            RetryDecision::Deadline => AttemptOutcome::Again { pause: Some(Duration::ZERO), why: reason },
+            RetryDecision::Deadline => {
+                AttemptOutcome::Again { pause: Some(Duration::ZERO), why: reason, is_throttled: false }
+            }
             RetryDecision::Fatal => AttemptOutcome::Failed(Error::Unavailable(reason)),
         }
     }
@@ -312,7 +334,7 @@ impl Client {
         range: &KeyRange,
         reverse: bool,
         source: ReadSource,
-        deadline: Deadline,
+        mut deadline: Deadline,
         body: impl Fn(KeyRange) -> Body,
     ) -> Result<(KeyRange, Reply), Error> {
         let mut backoff = Backoff::ROUTING;
@@ -336,6 +358,9 @@ impl Client {
 
             let attempt =
                 self.send_once_to(&route, source, body(part.clone()), backoff.attempt_timeout(), deadline).await;
+            if attempt.is_throttled() {
+                deadline = self.new_operation_deadline();
+            }
             if let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? {
                 return Ok((part, reply));
             }
@@ -353,7 +378,7 @@ impl Client {
         match attempt {
             AttemptOutcome::Answer(reply) => Ok(Some(reply)),
             AttemptOutcome::Again { pause: None, .. } => Ok(None),
-            AttemptOutcome::Again { pause: Some(min_pause), why } => {
+            AttemptOutcome::Again { pause: Some(min_pause), why, .. } => {
                 self.back_off(backoff, min_pause, deadline, &why).await?;
                 Ok(None)
             }
@@ -368,14 +393,12 @@ impl Client {
 
     /// Returns the deadline for the next attempt of a large write. The first three times that an attempt gets no
     /// response, the deadline starts anew. So a few slow attempts under load do not fail a transaction that has run for
-    /// minutes.
+    /// minutes. Each refusal by flow control starts it anew too.
     pub(crate) fn renew_deadline(&self, deadline: Deadline, attempt: &AttemptOutcome, backoff: &Backoff) -> Deadline {
         const MAX_DEADLINE_RENEWALS: u32 = 3;
-        if matches!(attempt, AttemptOutcome::Lost(_)) && backoff.unanswered_attempts() < MAX_DEADLINE_RENEWALS {
-            self.new_operation_deadline()
-        } else {
-            deadline
-        }
+        let is_slow =
+            matches!(attempt, AttemptOutcome::Lost(_)) && backoff.unanswered_attempts() < MAX_DEADLINE_RENEWALS;
+        if is_slow || attempt.is_throttled() { self.new_operation_deadline() } else { deadline }
     }
 
     /// Groups sorted items by region. `key` returns an item's key.

@@ -231,10 +231,6 @@ impl RegionStore for LocalStore {
         self.leader_election_state.lock().clone()
     }
 
-    fn compaction_debt(&self) -> u32 {
-        0
-    }
-
     fn replication(&self, _: RegionId) -> Option<crate::Replication> {
         None
     }

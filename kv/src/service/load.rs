@@ -32,7 +32,7 @@ impl RequestContext<'_> {
             return answer(Some(MvccError::corrupt(&[], "a load has no rows").into()));
         };
 
-        self.throttle_write(request.run.len()).await;
+        self.throttle_write(request.run.len()).await?;
 
         // Make garbage collection wait for this load. Otherwise a delayed load could bring back rows that were deleted
         // and collected in the meantime.

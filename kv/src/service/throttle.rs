@@ -6,7 +6,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use proto::Timestamp;
+use proto::{Timestamp, wire::RegionError};
+use raftstore::debt::{FLOW_CONTROL_BACKOFF_MS, flow_control_error};
 
 use super::{RequestContext, Service, SharedServiceState};
 use crate::flow_control::{FlowControl, LARGE_WRITE_BYTES, ThrottledWorkKind};
@@ -87,24 +88,32 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Waits until `bytes` of new data may be written. Commits and rollbacks never wait, because they release locks.
-    pub(super) async fn throttle_write(&self, bytes: usize) {
+    /// Waits until `bytes` of new data may be written, or fails if the client must do the waiting. The commit that
+    /// decides a transaction never waits, nor does a rollback, because they release locks.
+    pub(super) async fn throttle_write(&self, bytes: usize) -> Result<(), RegionError> {
         let inner = self.inner;
         let region = self.addressed_region.region;
         let control = &inner.throttle.flow_control;
-        // Any write is delayed while the engine's compaction is behind. A large one also depends on how far replication
-        // lags.
-        let debt = inner.store.compaction_debt();
+        // Any write is delayed while the state engines are behind. A large one also depends on how far replication lags.
+        let debt = inner.store.region_debt(region);
         let replication = if bytes >= LARGE_WRITE_BYTES { inner.store.replication(region) } else { None };
         let delay = match replication {
             Some(log) => control.lock().large_write_delay(inner.clock.now(), self.share, bytes, debt, (region, log)),
-            None if debt > 0 => control.lock().small_write_delay(inner.clock.now(), self.share, bytes, debt),
-            None => return,
+            // A follower's own refusal tells the client who leads.
+            None if debt.quorum > 0 && inner.store.replication(region).is_some() => {
+                control.lock().small_write_delay(inner.clock.now(), self.share, bytes, debt.quorum)
+            }
+            None => return Ok(()),
         };
 
+        let Some(delay) = delay else {
+            inner.throttle.total_delay_ms.fetch_add(FLOW_CONTROL_BACKOFF_MS, Ordering::Relaxed);
+            return Err(flow_control_error(region));
+        };
         if delay >= MIN_DELAY {
             inner.throttle.total_delay_ms.fetch_add(delay.as_millis() as u64, Ordering::Relaxed);
             inner.clock.sleep(delay).await;
         }
+        Ok(())
     }
 }

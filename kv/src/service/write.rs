@@ -29,6 +29,9 @@ use super::{
     read::reply_with_body, safe_point::PrewriteGuard,
 };
 
+/// The size that flow control assumes for a row of which it knows only the key, in bytes.
+const ASSUMED_ROW_BYTES: usize = 256;
+
 /// A write's latches, and the snapshot taken under them.
 pub(super) struct LatchedSnapshot {
     pub(super) latch_guard: LatchGuard,
@@ -47,7 +50,7 @@ impl RequestContext<'_> {
     /// Checks a transaction's writes for conflicts, and stores them: as locks, or in a 1PC as committed versions.
     pub(super) async fn prewrite(&self, mut request: PrewriteRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply_with_body(Body::Prewrite(response));
-        self.throttle_write(prewrite_bytes(&request)).await;
+        self.throttle_write(prewrite_bytes(&request)).await?;
 
         // The client may leave it to this store to fetch the lower bound of the commit timestamp from PD.
         if request.leader_takes_floor {
@@ -359,6 +362,12 @@ impl RequestContext<'_> {
             Ok(resume_key) => resume_key,
             Err(fault) => return Ok(reply_with_body(Body::Resolve(refuse(fault.into())))),
         };
+
+        // A large transaction's rows are written a second time here, which loads the state engines but not the log.
+        let commits_range = request.range.is_some() && request.commit_ts > 0;
+        if commits_range && self.inner.store.region_debt(self.addressed_region.region).highest > 0 {
+            self.throttle_write(request.keys.len() * ASSUMED_ROW_BYTES).await?;
+        }
 
         // A prepared transaction's row locks have keys of their own. Add their rows, so that the waiters there are
         // woken.

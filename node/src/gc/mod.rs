@@ -37,6 +37,7 @@ use parking_lot::Mutex;
 use proto::{Batch, Cf, KeyRange, LogIndex, PD_REGION, RegionId, Timestamp, wire};
 use raftstore::{
     Instant, ReplicaStatus, Role, StoreHandle, Target,
+    debt::HIGH_DEBT,
     engine::{Engine, Snapshot},
 };
 
@@ -318,6 +319,12 @@ impl OldVersions {
         loop {
             if !self.has_range(target) {
                 return Ok(proposals);
+            }
+
+            // Deletions are writes too, and leave a slow state engine to those for which a client waits.
+            if self.store.region_debt(target.region).quorum >= HIGH_DEBT {
+                self.clock.sleep(PAUSE).await;
+                continue;
             }
 
             let is_quiet = self.is_quiet();

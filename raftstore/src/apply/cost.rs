@@ -37,11 +37,11 @@ pub fn is_heavy(entry: &Entry) -> bool {
 }
 
 /// Like [`is_heavy`], for a proposal that is not encoded yet. `bytes` is the encoded size of its operations.
-pub(crate) fn is_expensive_to_apply(proposal: &wire::Proposal, bytes: usize) -> bool {
+pub(crate) fn is_expensive_to_apply(ops: &[wire::Op], bytes: usize) -> bool {
     let is_light = |op: &wire::Op| {
         matches!(op.kind, Some(Kind::Put(_) | Kind::Delete(_) | Kind::DeleteRange(_) | Kind::Move(_) | Kind::Mark(_)))
     };
-    bytes > MAX_LIGHT_PROPOSAL_BYTES || !proposal.ops.iter().all(is_light)
+    bytes > MAX_LIGHT_PROPOSAL_BYTES || !ops.iter().all(is_light)
 }
 
 /// Returns whether applying all of `tasks` takes only one small engine write of single keys, and changes no region.
@@ -113,7 +113,7 @@ mod tests {
         ];
         for (batch, expected) in cases {
             let proposal = wire::Proposal { ops: batch.ops.clone(), ..Default::default() };
-            assert_eq!(is_expensive_to_apply(&proposal, proposal.encoded_len()), expected.0);
+            assert_eq!(is_expensive_to_apply(&proposal.ops, proposal.encoded_len()), expected.0);
             assert_eq!(cost(entry(6, 1, vec![(region().epoch, batch)])), expected);
         }
 

@@ -13,23 +13,21 @@
 //! Each heavy entry is a task, and thus an engine batch, of its own. RocksDB writes one batch at a time, so an inline
 //! write waits for at most one such entry.
 //!
+//! An ingestion may wait for a flush, and the whole queue with it. So the entries of PD's region, which has neither
+//! ingestions nor splits, all count as light. The queue is bounded by the store's [debt](crate::debt).
+//!
 //! Two kinds of entries touch another region. A split reads the tombstones of its new regions, and is in one queue with
 //! the removals that write them. CommitMerge is issued only when neither region has a task, and is always light.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use proto::RegionId;
+use proto::{PD_REGION, RegionId};
 use raft::eraftpb::Entry;
 
 use crate::{
     config::{Planted, StoreConfig},
     effect::{ApplyTask, ApplyWork},
 };
-
-/// The limit on the entries of background tasks and of the tasks that wait for them, in bytes.
-const MAX_BACKLOG_BYTES: usize = 64 << 20;
-/// The limit on the number of background tasks. A heavy entry may be small, so bytes alone do not limit the lag.
-const MAX_BACKLOG_TASKS: usize = 256;
 
 /// The tasks that may start. Apply `inline` before `background` starts, and report the results in that order too.
 #[derive(Debug, Default)]
@@ -80,6 +78,7 @@ impl ApplyRouter {
                 continue;
             };
             // Each heavy entry forms a chunk of its own.
+            let is_heavy = |entry: &Entry| task.region.id != PD_REGION && is_heavy(entry);
             for entries in entries.chunk_by(|first, second| !is_heavy(first) && !is_heavy(second)) {
                 let part = ApplyTask { region: task.region.clone(), work: ApplyWork::Entries(entries.to_vec()) };
                 if is_heavy(&entries[0]) {
@@ -134,10 +133,14 @@ impl ApplyRouter {
         self.background_task_bytes.is_empty()
     }
 
-    /// Returns whether the store must wait for the apply thread before it takes more events. Nothing else limits a
-    /// follower's backlog, because it acknowledges entries before it applies them.
-    pub fn is_full(&self) -> bool {
-        self.backlog_bytes > MAX_BACKLOG_BYTES || self.background_task_bytes.len() > MAX_BACKLOG_TASKS
+    /// Returns the bytes of the background tasks and of the tasks that wait for them.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.backlog_bytes
+    }
+
+    /// Returns the number of unfinished background tasks.
+    pub(crate) fn background_task_count(&self) -> usize {
+        self.background_task_bytes.len()
     }
 }
 
@@ -178,9 +181,9 @@ mod tests {
     #[test]
     fn light_entries_wait_only_for_their_own_region() {
         let mut router = ApplyRouter::default();
-        assert_eq!(route(&mut router, vec![task(1, "a b C D e"), task(2, "x Y")]), ["ab x", "C D Y"]);
-        assert_eq!(route(&mut router, vec![task(1, "f"), task(3, "m")]), ["m", ""]);
-        let mut unrouted_tasks = vec![task(1, "g")];
+        assert_eq!(route(&mut router, vec![task(7, "a b C D e"), task(2, "x Y")]), ["ab x", "C D Y"]);
+        assert_eq!(route(&mut router, vec![task(7, "f"), task(3, "m")]), ["m", ""]);
+        let mut unrouted_tasks = vec![task(7, "g")];
         router.finish_oldest(&mut unrouted_tasks);
         assert_eq!(show(&unrouted_tasks), "g");
         router.finish_oldest(&mut unrouted_tasks);
@@ -191,8 +194,8 @@ mod tests {
     fn a_background_task_takes_the_waiting_entries_along() {
         let mut router = ApplyRouter::default();
         let work = ApplyWork::Destroy(Tombstone { peer: PeerId(1), epoch: Epoch::default(), merged: None });
-        assert_eq!(route(&mut router, vec![task(1, "A b c D e")]), ["", "A bc D"]);
-        assert_eq!(route(&mut router, vec![ApplyTask { region: region().into(), work }]), ["", "e destroy"]);
+        assert_eq!(route(&mut router, vec![task(7, "A b c D e")]), ["", "A bc D"]);
+        assert_eq!(route(&mut router, vec![ApplyTask { work, ..task(7, "") }]), ["", "e destroy"]);
         for _ in 0..5 {
             router.finish_oldest(&mut Vec::new());
         }
@@ -200,16 +203,15 @@ mod tests {
     }
 
     #[test]
-    fn the_backlog_is_limited_in_tasks_and_in_bytes() {
-        for tasks in [vec![task(1, "A"); MAX_BACKLOG_TASKS], vec![task(1, &"b".repeat(MAX_BACKLOG_BYTES / 1024)); 1024]]
-        {
-            let mut router = ApplyRouter::default();
-            route(&mut router, vec![task(1, "A")]);
-            assert!(!router.is_full());
-            route(&mut router, tasks);
-            assert!(router.is_full());
-            router.finish_oldest(&mut Vec::new());
-            assert!(!router.is_full());
-        }
+    fn the_backlog_has_the_entries_that_wait_too() {
+        let mut router = ApplyRouter::default();
+        route(&mut router, vec![task(2, "A b"), task(3, "c")]);
+        assert_eq!([router.background_task_count(), router.backlog_bytes()], [1, task_bytes(&task(2, "A b"))]);
+    }
+
+    #[test]
+    fn the_region_of_pd_never_waits_for_the_apply_thread() {
+        let mut router = ApplyRouter::default();
+        assert_eq!(route(&mut router, vec![task(2, "A"), task(PD_REGION.0, "b C d")]), ["bCd", "A"]);
     }
 }

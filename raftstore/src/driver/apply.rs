@@ -1,14 +1,15 @@
 //! Applies tasks on the caller's thread or on the apply thread, as [`ApplyRouter`] decides.
 
-use std::{
-    sync::{
-        Arc,
-        mpsc::{self, Receiver, Sender},
-    },
-    thread::JoinHandle,
+use std::sync::{
+    Arc,
+    atomic::Ordering,
+    mpsc::{self, Receiver, Sender},
 };
 
-use super::{Drivers, become_bulk_thread, catch_panic, hasher};
+use super::{
+    Drivers, ThreadJoinGuard, become_bulk_thread, catch_panic, hasher,
+    monitor::{CallTimer, EngineWork},
+};
 use crate::{
     Applier, Event, MonotonicClock, StoreConfig, StoreHandle,
     apply::{ApplyRouter, is_heavy},
@@ -22,13 +23,14 @@ struct ApplyContext {
     store_handle: StoreHandle,
     clock: Arc<dyn MonotonicClock>,
     consistency_hash_queue: hasher::HashTaskQueue,
+    work: Arc<EngineWork>,
 }
 
 impl ApplyContext {
     /// Applies committed entries to the state engine, and returns the event that reports the results to the store.
-    fn apply(&self, tasks: Vec<ApplyTask>) -> Result<Event, String> {
+    fn apply(&self, tasks: Vec<ApplyTask>, timer: &CallTimer) -> Result<Event, String> {
         let started_at = self.clock.now();
-        let results = self.applier.run(tasks).map_err(|error| {
+        let results = timer.time(started_at, || self.applier.run(tasks)).map_err(|error| {
             // Record that the damage keeps this store from applying its log, and does not just fail some reads.
             if matches!(error, EngineError::Corrupt(_)) {
                 self.store_handle.damage().mark_apply_blocked();
@@ -55,7 +57,7 @@ impl ApplyContext {
     fn run_apply_thread(&self, tasks: &Receiver<ApplyTask>, results: &Sender<Result<Event, String>>) {
         become_bulk_thread();
         for task in tasks {
-            let result = catch_panic(|| self.apply(vec![task]));
+            let result = catch_panic(|| self.apply(vec![task], &self.work.background_apply));
             let has_failed = result.is_err();
             let is_closed = results.send(result).is_err();
             // The empty event makes the store take a turn, which collects the result.
@@ -67,23 +69,11 @@ impl ApplyContext {
     }
 }
 
-/// Joins a thread when it is dropped.
-struct ThreadJoinGuard(Option<JoinHandle<()>>);
-
-impl Drop for ThreadJoinGuard {
-    fn drop(&mut self) {
-        if let Some(thread) = self.0.take() {
-            // Ignore a panic: the thread has already printed it.
-            let _ = thread.join();
-        }
-    }
-}
-
 /// Owns the apply thread. Dropping it ends the thread after its current task; the next start replays the log.
 pub(super) struct ApplyDriver {
     shared_apply_context: Arc<ApplyContext>,
     router: ApplyRouter,
-    /// The thread's queue, which `router` bounds.
+    /// The thread's queue, which the store's debt bounds.
     task_sender: Sender<ApplyTask>,
     result_receiver: Receiver<Result<Event, String>>,
     // This field must be declared after the channels, so that they are closed before the thread is joined.
@@ -96,6 +86,7 @@ impl ApplyDriver {
         config: &StoreConfig,
         handle: StoreHandle,
         hasher: hasher::HashTaskQueue,
+        work: Arc<EngineWork>,
     ) -> std::io::Result<ApplyDriver> {
         let applier = Applier::new(drivers.engine.clone(), config);
         let context = Arc::new(ApplyContext {
@@ -103,6 +94,7 @@ impl ApplyDriver {
             store_handle: handle,
             clock: drivers.clock.clone(),
             consistency_hash_queue: hasher,
+            work,
         });
         let (tasks, task_receiver) = mpsc::channel();
         let (result_sender, results) = mpsc::channel();
@@ -123,9 +115,15 @@ impl ApplyDriver {
     /// next `collect_results`.
     pub(super) fn apply(&mut self, tasks: Vec<ApplyTask>) -> Result<Vec<Event>, String> {
         let routed = self.router.route(tasks, is_heavy);
+        self.publish_backlog();
+
         // The inline tasks come first, because a region's background task may follow them in its log.
-        let events =
-            if routed.inline.is_empty() { Vec::new() } else { vec![self.shared_apply_context.apply(routed.inline)?] };
+        let context = &self.shared_apply_context;
+        let events = if routed.inline.is_empty() {
+            Vec::new()
+        } else {
+            vec![context.apply(routed.inline, &context.work.inline_apply)?]
+        };
         for task in routed.background {
             // If the thread has ended, its error is among the results.
             let _ = self.task_sender.send(task);
@@ -133,28 +131,26 @@ impl ApplyDriver {
         Ok(events)
     }
 
-    /// Returns whether `collect_results` may block.
-    pub(super) fn is_backlog_full(&self) -> bool {
-        self.router.is_full()
-    }
-
-    /// Appends the thread's results to `events`, and returns the tasks that waited for them to `unrouted_tasks`. Blocks
-    /// while the backlog is above its limit. Fails if the thread has failed.
+    /// Appends the thread's results to `events`, and returns the tasks that waited for them to `unrouted_tasks`. Never
+    /// waits. Fails if the thread has failed.
     pub(super) fn collect_results(
         &mut self,
         events: &mut Vec<Event>,
         unrouted_tasks: &mut Vec<ApplyTask>,
     ) -> Result<(), String> {
-        while !self.router.is_idle() {
-            let result = if self.is_backlog_full() {
-                self.result_receiver.recv().ok()
-            } else {
-                self.result_receiver.try_recv().ok()
-            };
-            let Some(result) = result else { break };
+        while !self.router.is_idle()
+            && let Ok(result) = self.result_receiver.try_recv()
+        {
             events.push(result?);
             self.router.finish_oldest(unrouted_tasks);
+            self.publish_backlog();
         }
         Ok(())
+    }
+
+    fn publish_backlog(&self) {
+        let work = &self.shared_apply_context.work;
+        work.apply_bytes.store(self.router.backlog_bytes() as u64, Ordering::Relaxed);
+        work.apply_tasks.store(self.router.background_task_count() as u64, Ordering::Relaxed);
     }
 }

@@ -13,7 +13,7 @@ use std::{
 use proto::wire::DiskRoom;
 use tracing::{debug, error};
 
-use super::Drivers;
+use super::{Drivers, monitor::EngineWork};
 use crate::{DEFAULT_DISK_RESERVE, Event, StoreHandle, TIGHT_DISK_MARGIN, engine::Engine};
 
 /// The interval between checks of the free disk space. It is short enough that writes cannot use up half of the store's
@@ -78,11 +78,12 @@ impl Drop for RangeCompaction {
 
 impl MaintenanceThread {
     /// Starts the thread. It polls the disk's free space and damage, and syncs the state engine on request.
-    pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<MaintenanceThread> {
+    pub(super) fn start(drivers: &Drivers, handle: StoreHandle, work: Arc<EngineWork>) -> std::io::Result<Self> {
         // The channel needs room for only two commands: one `SyncAndPurge` and the final `End`.
         let (sender, commands) = mpsc::sync_channel(2);
         let engine = drivers.engine.clone();
         let log = drivers.log.clone();
+        let clock = drivers.clock.clone();
         let failed = drivers.failed.clone();
         let free_bytes = drivers.free_bytes.clone();
 
@@ -113,14 +114,9 @@ impl MaintenanceThread {
                     tracing::warn!(%error, "a step in the repair of a damaged file has failed, and is tried again");
                 }
 
-                // The debt says how far compactions lag behind the writes, from 0 to 100.
-                let debt =
-                    engine.compaction_debt().map_err(|e| format!("reading the state's properties failed: {e}"))?;
-                handle.metrics_without_refresh().compaction_debt.set(debt.into());
-
                 checks += 1;
                 // A compaction needs space before it frees any.
-                let may_compact = !is_damaged && debt == 0 && handle.disk_room() != DiskRoom::None;
+                let may_compact = !is_damaged && handle.debt() == 0 && handle.disk_room() != DiskRoom::None;
                 if may_compact
                     && checks.is_multiple_of(DISK_CHECKS_PER_SPACE_RECLAIM)
                     && let Err(error) = engine.reclaim_space()
@@ -136,7 +132,8 @@ impl MaintenanceThread {
 
                 match commands.recv_timeout(DISK_CHECK_INTERVAL) {
                     Ok(MaintenanceCommand::SyncAndPurge) => {
-                        engine.sync().map_err(|e| format!("syncing the state failed: {e}"))?;
+                        let synced = work.sync.time(clock.now(), || engine.sync());
+                        synced.map_err(|e| format!("syncing the state failed: {e}"))?;
                         log.purge().map_err(|e| format!("purging the Raft log failed: {e}"))?;
                         handle.complete(Event::MaintenanceDone);
                     }

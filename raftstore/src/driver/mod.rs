@@ -4,6 +4,7 @@
 //!  store loop   inbox ─► turn ─► answers, sends ─► apply ─► turn ─► answers ─► log write + fdatasync ─► turn …
 //!  apply        heavy tasks: large writes, ingestions, splits, removals of replicas
 //!  maintenance  sync of the state engine, purge of the log, free space
+//!  monitor      the backlog of flushes, compactions and the apply thread
 //!  verify       hashing marked regions
 //!  snapshots    building outgoing snapshots · installing received ones
 //! ```
@@ -13,8 +14,8 @@
 //! store, the bigger the batches. A stalled disk stalls the loop, so heartbeats stop and other stores elect new
 //! leaders.
 //!
-//! The loop leaves heavy entries to the apply thread, so that they delay neither the log nor the heartbeats. It waits
-//! for that thread only if the backlog is above its limit, which slows the leaders that send the entries.
+//! The loop leaves heavy entries to the apply thread, so that they delay neither the log nor the heartbeats. It never
+//! waits for that thread, for a flush or for a compaction. Their backlog is the store's [debt](crate::debt).
 //!
 //! While the loop is parked, a worker thread (such as a SQL session's) that queues an event calls `turn` itself. This
 //! is flat combining (Hendler et al., 2010), and saves a thread switch. A worker never writes the log, and applies only
@@ -23,6 +24,7 @@
 mod apply;
 mod hasher;
 mod maintenance;
+mod monitor;
 mod snapshots;
 mod time_slice;
 
@@ -57,7 +59,7 @@ use time_slice::{DEFAULT_TIME_SLICE_NS, SHORT_TIME_SLICE_NS, set_time_slice};
 const TARGET_MESSAGE_BATCH_BYTES: usize = 4 << 20;
 
 /// A worker thread, such as a SQL session's, may process the store's events while the store loop sleeps. If that takes
-/// longer than this, for example in a write stall, workers stop doing so for `SLOW_INLINE_EVENT_LOOP_BACKOFF`.
+/// longer than this, for example on a slow disk, workers stop doing so for `SLOW_INLINE_EVENT_LOOP_BACKOFF`.
 const SLOW_INLINE_EVENT_LOOP_THRESHOLD: Duration = Duration::from_millis(20);
 /// How long worker threads leave all events to the store loop, after one of them has exceeded
 /// `SLOW_INLINE_EVENT_LOOP_THRESHOLD`.
@@ -105,6 +107,7 @@ pub struct RunningStore {
     stop_requested: Arc<AtomicBool>,
     store_loop_thread: Option<JoinHandle<()>>,
     maintenance_thread: Option<maintenance::MaintenanceThread>,
+    monitor_thread: Option<monitor::MonitorThread>,
     snapshot_workers: Option<snapshots::SnapshotWorkers>,
     consistency_hash_worker: Option<hasher::ConsistencyHashWorker>,
 }
@@ -113,14 +116,16 @@ impl RunningStore {
     /// Starts the threads of a store.
     pub fn start(core: StoreCore, handle: StoreHandle, drivers: Drivers) -> std::io::Result<RunningStore> {
         let stopping = Arc::new(AtomicBool::new(false));
-        let maintenance = maintenance::MaintenanceThread::start(&drivers, handle.clone())?;
+        let work = Arc::new(monitor::EngineWork::default());
+        let monitor = monitor::MonitorThread::start(&drivers, handle.clone(), work.clone())?;
+        let maintenance = maintenance::MaintenanceThread::start(&drivers, handle.clone(), work.clone())?;
         let snapshots = snapshots::SnapshotWorkers::start(&drivers, handle.clone())?;
         let hasher = hasher::ConsistencyHashWorker::start(handle.clone())?;
 
         let failed = drivers.failed.clone();
         let store = handle.store().0;
         let store_loop = StoreLoop {
-            apply_driver: apply::ApplyDriver::start(&drivers, core.config(), handle.clone(), hasher.queue())?,
+            apply_driver: apply::ApplyDriver::start(&drivers, core.config(), handle.clone(), hasher.queue(), work)?,
             core,
             handle: handle.clone(),
             log_engine: drivers.log,
@@ -160,6 +165,7 @@ impl RunningStore {
             stop_requested: stopping,
             store_loop_thread: Some(thread),
             maintenance_thread: Some(maintenance),
+            monitor_thread: Some(monitor),
             snapshot_workers: Some(snapshots),
             consistency_hash_worker: Some(hasher),
         })
@@ -175,6 +181,7 @@ impl RunningStore {
         }
 
         // These threads serve the store loop, so they end after it. Maintenance is last, because it syncs the engine.
+        drop(self.monitor_thread.take());
         drop(self.snapshot_workers.take());
         drop(self.consistency_hash_worker.take());
         drop(self.maintenance_thread.take());
@@ -184,6 +191,18 @@ impl RunningStore {
 impl Drop for RunningStore {
     fn drop(&mut self) {
         self.stop();
+    }
+}
+
+/// Joins a thread when it is dropped.
+struct ThreadJoinGuard(Option<JoinHandle<()>>);
+
+impl Drop for ThreadJoinGuard {
+    fn drop(&mut self) {
+        if let Some(thread) = self.0.take() {
+            // Ignore a panic: the thread has already printed it.
+            let _ = thread.join();
+        }
     }
 }
 
@@ -293,10 +312,8 @@ impl StoreLoop {
     /// Returns `false` if work remains, so that the caller must wake that thread.
     fn poll_on_caller_thread(&mut self) -> bool {
         let started_at = self.clock.now();
-        // A worker has its own client to serve, so it declines after a recent slow turn, or if it could block on the
-        // apply backlog.
-        let may_be_slow =
-            Some(started_at) < self.inline_poll_state.backoff_until || self.apply_driver.is_backlog_full();
+        // A worker has its own client to serve, so it declines after a recent slow turn.
+        let may_be_slow = Some(started_at) < self.inline_poll_state.backoff_until;
         if self.inline_poll_state.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
             return false;
         }

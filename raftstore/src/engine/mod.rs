@@ -87,12 +87,28 @@ pub struct Statistic {
     pub values: Vec<(&'static str, u64)>,
 }
 
+/// The flushes and compactions that an engine has yet to do.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EngineBacklog {
+    /// The size of a full memtable, in bytes.
+    pub memtable_bytes: u64,
+    /// The bytes in all memtables of those column families that wait for a flush.
+    pub unflushed_bytes: u64,
+    /// The most memtables of one column family that wait for a flush.
+    pub immutable_memtables: u64,
+    /// The most files in level 0 of one column family.
+    pub level_0_files: u64,
+    /// The most bytes that compactions of one column family have to rewrite.
+    pub pending_compaction_bytes: u64,
+}
+
 /// The state engine: the key-value storage for the applied data of all regions of a store. It is implemented on RocksDB
 /// and, for the simulator, in memory.
 pub trait Engine: Send + Sync + 'static {
     /// Returns a snapshot, which later writes do not change.
     fn snapshot(&self) -> Arc<dyn Snapshot>;
-    /// Applies a batch atomically; visible when it returns, durable after the next `sync`.
+    /// Applies a batch atomically; visible when it returns, durable after the next `sync`. Never waits for a flush or
+    /// a compaction, so the caller must keep [`Engine::backlog`] within bounds.
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError>;
     /// Returns the slot of the observer that [`Engine::write`] notifies.
     fn observer(&self) -> &ObserverSlot;
@@ -139,10 +155,9 @@ pub trait Engine: Send + Sync + 'static {
     fn compact_deleted_range(&self, _free_bytes: u64) -> Result<(), EngineError> {
         Ok(())
     }
-    /// How far compaction is behind the writes: 0 while it keeps up, 100 where the engine begins to stall writes. May
-    /// block.
-    fn compaction_debt(&self) -> Result<u32, EngineError> {
-        Ok(0)
+    /// Measures how far flushes and compactions are behind the writes. Never waits for the disk.
+    fn backlog(&self) -> Result<EngineBacklog, EngineError> {
+        Ok(EngineBacklog::default())
     }
     /// The engine's own statistics, for metrics. Those that cannot be read are left out.
     fn statistics(&self) -> Vec<Statistic> {

@@ -23,6 +23,7 @@ use crate::{
     clock::MonotonicClock,
     config::{Planted, StoreConfig},
     damage::Severity,
+    debt::{LARGE_WRITES_STOP_DEBT, RegionDebt},
     effect::{AdminChange, AdminRequest, Effects, Event, ProposeRequest, ReplicaObservation, RequestOutcome},
     engine::{Engine, EngineError, Observer, Snapshot, SortedRecords},
     metrics::{Metrics, ReplicaGaugeSample, SnapshotCounts},
@@ -391,6 +392,9 @@ impl StoreHandle {
         if self.disk_room() != DiskRoom::Enough {
             return Err("the disk is below its reserve: no snapshot is taken".into());
         }
+        if self.debt() >= LARGE_WRITES_STOP_DEBT && meta.region.id != PD_REGION {
+            return Err("the state engine is too far behind: no snapshot is taken".into());
+        }
 
         let replicas = self.statuses();
         let may_repair = self.damage().is_under_repair();
@@ -461,15 +465,26 @@ impl StoreHandle {
         self.shared.metrics.snapshots()
     }
 
-    /// Returns how slow the log's disk is, from 0 (healthy) to 100.
+    /// Returns how slow the log or the state engine is, from 0 (healthy) to 100.
     pub fn slow_score(&self) -> u32 {
         self.shared.metrics.disk_slow_score.get().clamp(0, 100) as u32
     }
 
-    /// Returns the last reading of [`Engine::compaction_debt`]: 0 while compaction keeps up, 100 when writes begin to
-    /// stall.
-    pub fn compaction_debt(&self) -> u32 {
-        self.shared.metrics.compaction_debt.get().clamp(0, 100) as u32
+    /// Returns this store's [debt](crate::debt) at its last measurement.
+    pub fn debt(&self) -> u32 {
+        let metrics = &self.shared.metrics;
+        metrics.flush_debt.get().max(metrics.compaction_debt.get()).max(metrics.apply_debt.get()) as u32
+    }
+
+    /// Returns the debts that the writes of a region obey if this store leads it.
+    pub fn region_debt(&self, region: RegionId) -> RegionDebt {
+        let debts = self.shared.debts.lock();
+        if debts.is_empty() {
+            return RegionDebt::default();
+        }
+
+        let debt_of = |replica: &PublishedReplica| debts.of_region(&replica.published_state().region, self.store());
+        self.shared.replicas.with_replica(region, debt_of).unwrap_or_default()
     }
 
     /// Returns the metrics without updating the gauges, for the store's own threads to count into.
@@ -633,6 +648,9 @@ impl StoreHandle {
         // Publish the health of the disk and of the log.
         if let Some(score) = effects.slow_score {
             self.shared.metrics.disk_slow_score.set(score.into());
+        }
+        if let Some(debts) = effects.debts.take() {
+            *self.shared.debts.lock() = debts;
         }
         self.shared.metrics.disk_space_level.set(effects.room as i64);
         if let Some(crate::LogConflict::Diverged(region)) = effects.log_conflict {

@@ -19,6 +19,7 @@ use crate::{
     api::PeerProgress,
     clock::{Instant, MonotonicClock},
     config::StoreConfig,
+    debt::StoreDebts,
     effect::{Event, ReplicaObservation, RequestId, RequestOutcome},
     engine::Engine,
     metrics::Metrics,
@@ -445,6 +446,8 @@ pub(crate) struct SharedStoreState {
     /// The first region whose leader has contradicted committed entries.
     pub(crate) diverged_region: OnceLock<RegionId>,
     pub(crate) quarantine: Quarantine,
+    /// The debts of this store and its peers, as of the last tick.
+    pub(crate) debts: Mutex<StoreDebts>,
 }
 
 impl SharedStoreState {
@@ -459,6 +462,7 @@ impl SharedStoreState {
             metrics: Metrics::new(config.store),
             diverged_region: OnceLock::new(),
             quarantine: Quarantine::default(),
+            debts: Mutex::default(),
             recent_merkle_trees: RecentMerkleTrees::default(),
             failed_reads_by_region: Mutex::default(),
             config,

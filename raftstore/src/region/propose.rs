@@ -109,7 +109,7 @@ impl PendingProposals {
             batch.request_ids.push(next.request_id);
 
             // An entry is one engine batch, and the writes of all other regions wait while that is written.
-            let ends_entry = is_expensive_to_apply(&next.proposal, next.size_bytes);
+            let ends_entry = is_expensive_to_apply(&next.proposal.ops, next.size_bytes);
             command.proposals.push(wire::Proposal { term: term.0, ..next.proposal });
             if ends_entry {
                 break;

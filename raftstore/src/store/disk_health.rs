@@ -13,6 +13,8 @@
 //!
 //! If no other store can lead (all disks are full, or the others are dead), the store keeps its leaders, so that reads
 //! continue. In an election it lets the other voters campaign first.
+//!
+//! A state engine that is behind has levels of the same kind, which [`crate::debt`] defines.
 
 use std::time::Duration;
 
@@ -23,7 +25,13 @@ use proto::{
 use tracing::{info, warn};
 
 use super::StoreCore;
-use crate::{clock::Instant, region::membership};
+use crate::{
+    apply::is_expensive_to_apply,
+    clock::Instant,
+    debt::{ALL_WRITES_STOP_DEBT, StoreDebts},
+    effect::ProposeRequest,
+    region::membership,
+};
 
 /// The store stops appending to its Raft log when only a quarter of `StoreConfig::disk_reserve` is free. That last part
 /// is needed to flush the memtables.
@@ -105,6 +113,37 @@ impl StoreCore {
         }
         (self.disk_space == DiskRoom::None)
             .then(|| RegionError::server_busy("the leader's disk", LEADER_TRANSFER_BACKOFF_MS))
+    }
+
+    /// Collects the debts of this store and its peers, and returns them if they have changed. Call it every tick.
+    pub(super) fn update_debts(&mut self) -> Option<StoreDebts> {
+        let own_debt = (self.config.store, self.store_liveness.own_debt);
+        let debts = StoreDebts::new(self.store_liveness.debts_of_live_stores().chain([own_debt]));
+        if debts == self.debts {
+            return None;
+        }
+
+        self.debts = debts.clone();
+        Some(debts)
+    }
+
+    /// Returns whether the stores of a proposal's region are too far behind to take it.
+    pub(super) fn is_refused_for_debt(&self, request: &ProposeRequest) -> bool {
+        if self.debts.is_empty() {
+            return false;
+        }
+
+        // A follower's own refusal tells the caller who leads.
+        let region = request.target.region;
+        let Some(replica) = self.replicas.get(&region).filter(|replica| replica.is_leader()) else { return false };
+        let debt = self.debts.of_region(replica.region(), self.config.store);
+        debt.refuses(region, || is_expensive_to_apply(&request.ops, request.bytes))
+    }
+
+    /// Returns whether this store takes no more entries of a region, for a full disk or for its debt.
+    pub(super) fn refuses_appends(&self, region: RegionId) -> bool {
+        self.disk_space == DiskRoom::None
+            || (self.store_liveness.own_debt >= ALL_WRITES_STOP_DEBT && region != PD_REGION)
     }
 
     fn disk_space_of(&self, store: StoreId) -> DiskRoom {

@@ -165,6 +165,10 @@ impl Runner for Script {
                 let mib: u64 = args.take_key("mib").ok_or("mib=400")?.parse()?;
                 self.each(&mut args, |script, id| script.turn(id, vec![Event::DiskFree(mib << 20)]))?;
             }
+            "debt" => {
+                let debt = args.take_key("is").ok_or("is=100")?.parse()?;
+                self.each(&mut args, |script, id| script.turn(id, vec![Event::Debt(debt)]))?;
+            }
             "upkeep" => self.each(&mut args, Script::maintenance)?,
             "sync-state" => self.each(&mut args, |script, id| script.set(id, |n| n.engine.sync().expect("memory")))?,
             "trace" => self.trace = args.next_pos() == Some("on"),
@@ -614,6 +618,7 @@ impl Script {
                     let from = (Cf::Data, from.to_string().into());
                     batch.move_value(from, 1, (Cf::Data, key.into()), "+".into());
                 }
+                None if value == "large" => batch.put(Cf::Data, key.into(), vec![b'x'; 40_000].into()),
                 None => batch.put(Cf::Data, key.into(), value.into()),
             }
 

@@ -20,10 +20,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use proto::{
-    Epoch, LogIndex, Peer, Region, RegionId, StoreId,
-    wire::{self, DiskRoom},
-};
+use proto::{Epoch, LogIndex, Peer, Region, RegionId, StoreId, wire};
 use raft::eraftpb::{ConfState, HardState, MessageType};
 use tracing::{debug, info};
 
@@ -108,12 +105,12 @@ impl StoreCore {
             return self.on_merge_message(&envelope, out);
         }
 
-        // A store with a completely full disk appends nothing. To the leader, that looks like a lost message.
-        if self.disk_space == DiskRoom::None && message::carries_entries(&envelope) {
+        // To the leader, a refused append looks like a lost message.
+        let region = RegionId(envelope.region_id);
+        if self.refuses_appends(region) && message::carries_entries(&envelope) {
             return;
         }
 
-        let region = RegionId(envelope.region_id);
         // Hibernate only if the sender's store sends store-level heartbeats; otherwise its failure would go unnoticed.
         envelope.sleeps &= envelope.from.is_some_and(|from| self.store_liveness.is_store_alive(StoreId(from.store_id)));
         let to = envelope.to.and_then(|peer| Peer::try_from(peer).ok());

@@ -25,6 +25,7 @@ struct RemoteStore {
     is_unresponsive: bool,
     disk_space: DiskRoom,
     cannot_reach_pd: bool,
+    debt: u32,
 }
 
 /// The liveness and disk space of other stores, and the time of the last local log sync.
@@ -41,6 +42,8 @@ pub(super) struct StoreLiveness {
     heartbeat_targets: BTreeSet<StoreId>,
     /// Whether this store cannot reach PD although its peers can.
     pub(super) is_pd_unreachable: bool,
+    /// This store's [debt](crate::debt).
+    pub(super) own_debt: u32,
 }
 
 impl StoreLiveness {
@@ -53,6 +56,7 @@ impl StoreLiveness {
             last_log_sync_at: now,
             heartbeat_targets: BTreeSet::new(),
             is_pd_unreachable: false,
+            own_debt: 0,
         }
     }
 
@@ -79,6 +83,12 @@ impl StoreLiveness {
     /// Returns the stores from which store-level heartbeats are arriving.
     pub(super) fn live_stores(&self) -> impl Iterator<Item = StoreId> {
         self.remote_stores.iter().filter(|(_, remote)| !remote.is_unresponsive).map(|(store, _)| *store)
+    }
+
+    /// Returns the stores from which store-level heartbeats are arriving, each with the debt that it last reported.
+    pub(super) fn debts_of_live_stores(&self) -> impl Iterator<Item = (StoreId, u32)> + Clone {
+        let live_stores = self.remote_stores.iter().filter(|(_, remote)| !remote.is_unresponsive);
+        live_stores.map(|(store, remote)| (*store, remote.debt))
     }
 
     /// Returns whether another store has last reported that it cannot reach PD.
@@ -120,6 +130,7 @@ impl StoreLiveness {
             is_unresponsive: false,
             disk_space: room,
             cannot_reach_pd: beat.lacks_pd,
+            debt: beat.debt,
         };
         let before = self.remote_stores.insert(store, remote);
         self.set_damaged(store, beat.damaged);
@@ -182,6 +193,7 @@ impl StoreCore {
             boot_id: self.config.boot_id,
             room: self.disk_space as i32,
             lacks_pd: self.store_liveness.is_pd_unreachable,
+            debt: self.store_liveness.own_debt,
             damaged: self.store_liveness.is_damaged(self.config.store),
         };
         let message = wire::RaftMessage { beat: Some(beat), ..wire::RaftMessage::default() };

@@ -47,6 +47,7 @@ use crate::{
     api::AdminError,
     clock::{Instant, MonotonicClock},
     config::StoreConfig,
+    debt::{StoreDebts, flow_control_error},
     effect::{AdminChange, AdminRequest, ApplyResult, Effects, Event, LogWrite, RequestId, RequestOutcome},
     engine::Engine,
     handle::{FailRequestsOnDrop, StoreHandle},
@@ -82,6 +83,8 @@ pub struct StoreCore {
     deferred_appends: DeferredAppends,
     /// The level of free space on this store's disk.
     disk_space: DiskRoom,
+    /// The debts of this store and its peers, as of the last tick.
+    debts: StoreDebts,
     /// The replicas that defer a CommitMerge entry until the merge's source has caught up.
     regions_awaiting_merge_source: BTreeSet<RegionId>,
 }
@@ -120,6 +123,7 @@ impl StoreCore {
             store_liveness: StoreLiveness::new(now),
             deferred_appends: DeferredAppends::default(),
             disk_space: DiskRoom::Enough,
+            debts: StoreDebts::default(),
             regions_awaiting_merge_source: BTreeSet::new(),
             config,
         };
@@ -153,6 +157,7 @@ impl StoreCore {
         }
 
         let mut slow_score = None;
+        let mut debts = None;
         if now.since(self.last_tick_at) >= self.config.tick {
             // Run only one tick, even if a stall made the store miss several. A burst of ticks would fire timeouts.
             self.last_tick_at = now;
@@ -162,6 +167,7 @@ impl StoreCore {
             self.tick(now, &mut out);
             self.evict_leaders_if_unfit(now);
             slow_score = Some(self.in_flight_log_writes.slow_score.update_score(now));
+            debts = self.update_debts();
         }
 
         // One replica's output can give another one work, such as a merge's message or entry. So repeat until none is
@@ -177,7 +183,7 @@ impl StoreCore {
             self.stop_removed_replicas(&mut out);
         }
 
-        Effects { slow_score, ..self.outbox_into_io_effects(now, out) }
+        Effects { slow_score, debts, ..self.outbox_into_io_effects(now, out) }
     }
 
     /// Advances the Raft timers of all replicas that are not hibernating, and expires buffered vote requests.
@@ -235,6 +241,9 @@ impl StoreCore {
                 if let Some(error) = self.disk_full_error(region, request.fullest_disk) {
                     return refuse(error, out);
                 }
+                if self.is_refused_for_debt(&request) {
+                    return refuse(flow_control_error(region), out);
+                }
                 match self.replica_mut_noting_output(region) {
                     Some(replica) => replica.propose(request, out),
                     None => refuse(RegionError::region_not_found(region), out),
@@ -283,6 +292,8 @@ impl StoreCore {
             Event::SnapshotArrived(arrived) => self.on_snapshot_received(now, *arrived, out),
             Event::SnapshotTaken(region) => self.on_snapshot_installed(region, out),
             Event::DiskFree(bytes) => self.update_disk_space(bytes),
+            Event::Debt(debt) => self.store_liveness.own_debt = debt,
+            Event::EngineSlow(duration) => self.in_flight_log_writes.slow_score.record_slow_engine(duration),
             Event::LacksPd(lacks_pd) => self.set_pd_unreachable(lacks_pd),
             Event::Damaged => self.store_liveness.set_damaged(self.config.store, true),
             Event::UnreadableRanges(ranges) => self.request_repairs(now, &ranges, out),

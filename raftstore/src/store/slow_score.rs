@@ -1,5 +1,5 @@
-//! Rates how slow the Raft log's disk is, from 0 to 100. PD uses the score to move leaders off a slow store. This
-//! module does no I/O.
+//! Rates how slow the Raft log or the state engine is, from 0 to 100. PD uses the score to move leaders off a slow
+//! store. This module does no I/O.
 //!
 //! ```text
 //!   log writes   ▁▁▁▁▁▁▁▁▁▁▁▁████▁███████████▁▁▁▁▁▁▁▁▁▁▁▁▁▁      █ slow: at least a tenth of an election timeout
@@ -9,6 +9,8 @@
 //! The score depends on the time spent in slow writes and not on their number, so idle and busy disks are judged alike.
 //! It rises fast, because a slow disk delays the commits of all regions. It falls slowly, because the fault may recur,
 //! and each change of a store's state moves leaders.
+//!
+//! A slow state engine ([`crate::debt`]) delays large writes long before small ones, so it raises the score more slowly.
 
 use std::time::Duration;
 
@@ -17,6 +19,8 @@ use crate::clock::Instant;
 /// How much a disk's slowness score (0 to 100) rises per second of slow writes. With only slow writes, it takes four
 /// seconds to reach 50, from which PD treats the store as slow.
 const SCORE_RISE_PER_SECOND: f64 = 15.0;
+/// How much the score rises per second with a slow state engine.
+const ENGINE_SCORE_RISE_PER_SECOND: f64 = 5.0;
 /// The score's decrease per second without slow writes.
 const SCORE_DECAY_PER_SECOND: f64 = 1.0;
 /// The maximum score.
@@ -39,6 +43,8 @@ pub(super) struct SlowScore {
     updated_at: Instant,
     /// The time spent in slow log writes since the score was last updated (`updated_at`).
     time_in_slow_writes: Duration,
+    /// For how long the state engine has been slow since then.
+    time_with_slow_engine: Duration,
 }
 
 impl SlowScore {
@@ -49,6 +55,7 @@ impl SlowScore {
             last_write_at: now,
             updated_at: now,
             time_in_slow_writes: Duration::ZERO,
+            time_with_slow_engine: Duration::ZERO,
         }
     }
 
@@ -61,12 +68,21 @@ impl SlowScore {
         }
     }
 
+    /// Records that the state engine has been slow for `duration`.
+    pub(super) fn record_slow_engine(&mut self, duration: Duration) {
+        self.time_with_slow_engine += duration;
+    }
+
     /// Updates the disk's slowness score and returns it, from 0 (healthy) to 100. Call it every tick.
     pub(super) fn update_score(&mut self, now: Instant) -> u32 {
         let elapsed = now.since(std::mem::replace(&mut self.updated_at, now));
         let slow = std::mem::take(&mut self.time_in_slow_writes).min(MAX_COUNTED_STALL_PER_TICK);
-        let healthy = elapsed.saturating_sub(slow);
-        let change = slow.as_secs_f64() * SCORE_RISE_PER_SECOND - healthy.as_secs_f64() * SCORE_DECAY_PER_SECOND;
+        let slow_engine = std::mem::take(&mut self.time_with_slow_engine).min(MAX_COUNTED_STALL_PER_TICK);
+        let healthy = elapsed.saturating_sub(slow.max(slow_engine));
+
+        let log_rise = slow.as_secs_f64() * SCORE_RISE_PER_SECOND;
+        let engine_rise = slow_engine.as_secs_f64() * ENGINE_SCORE_RISE_PER_SECOND;
+        let change = log_rise.max(engine_rise) - healthy.as_secs_f64() * SCORE_DECAY_PER_SECOND;
         self.score = (self.score + change).clamp(0.0, MAX_SLOW_SCORE);
         self.score.round() as u32
     }
@@ -102,6 +118,17 @@ mod tests {
         assert_eq!(write(&mut slow_score, 65_400, 60, 150), 100);
         assert!(write(&mut slow_score, 126_000, 45, 5) > 50);
         assert_eq!(write(&mut slow_score, 171_000, 60, 5), 0);
+    }
+
+    #[test]
+    fn a_slow_state_engine_counts_although_the_log_is_quick() {
+        let mut slow_score = SlowScore::new(at(0), Duration::from_secs(1));
+        for second in 1..=10 {
+            slow_score.record_write(at(second * 1000), at(second * 1000 - 1));
+            slow_score.record_slow_engine(Duration::from_secs(1));
+            assert_eq!(u64::from(slow_score.update_score(at(second * 1000))), 5 * second);
+        }
+        assert_eq!(write(&mut slow_score, 10_000, 20, 5), 30);
     }
 
     #[test]

@@ -228,14 +228,15 @@ impl Observer for LargeWriteGate {
 #[tokio::test]
 async fn a_large_write_holds_up_only_its_own_region() {
     let directories = directories();
-    let regions = [region(1, "", "m"), region(2, "m", "")].map(|r| Region { peers: r.peers[..1].to_vec(), ..r });
+    let regions = [region(2, "", "m"), region(1, "m", "")].map(|r| Region { peers: r.peers[..1].to_vec(), ..r });
     let cluster = start(&directories[..1], &regions);
     let (store, _) = futures::join!(cluster.leader(RegionId(1)), cluster.leader(RegionId(2)));
     let (gate, receiver) = std::sync::mpsc::channel();
     store.observe(Arc::new(LargeWriteGate(receiver.into())));
 
     let [busy, other] = regions.each_ref().map(target);
-    let values = ["v".repeat(LARGE_VALUE_BYTES), "later".into()];
+    // The store loop does not wait for a long queue either.
+    let values = std::iter::repeat_n("v".repeat(LARGE_VALUE_BYTES), 300).chain(["later".into()]);
     let mut writes = Box::pin(futures::future::try_join_all(values.map(|v| store.propose(&busy, put("a", &v)))));
     assert!(futures::poll!(&mut writes).is_pending());
 

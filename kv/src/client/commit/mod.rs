@@ -660,7 +660,7 @@ impl CommitDriver {
     fn reply_or_retry_event(&self, id: SendId, attempt: AttemptOutcome) -> Result<Result<Reply, Event>, Error> {
         match attempt {
             AttemptOutcome::Answer(reply) => Ok(Ok(reply)),
-            AttemptOutcome::Again { pause, why } => {
+            AttemptOutcome::Again { pause, why, .. } => {
                 tracing::debug!(start_ts = %self.params.start_ts, why, "request of a commit is routed again");
                 Ok(Err(Event::Again(id, pause.unwrap_or_default())))
             }

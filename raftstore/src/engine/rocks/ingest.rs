@@ -17,6 +17,8 @@ const SCRATCH_OPTIONS: RocksOptions =
     RocksOptions { block_cache_bytes: 8 << 20, memtable_bytes: 1 << 20, background_jobs: 1, open_files: 64 };
 /// The size of one batch of copied records, in bytes.
 const COPY_BATCH_BYTES: usize = 1 << 20;
+/// How RocksDB refuses a file that overlaps a memtable. The error has no kind of its own.
+const NEEDS_FLUSH_ERROR: &str = "External file requires flush";
 
 impl RocksEngine {
     /// Returns new hard links to a snapshot's files of one family, because RocksDB takes ownership of ingested paths.
@@ -60,11 +62,22 @@ impl RocksEngine {
 
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
-        let write_permit = self.table_repair.write_permit();
-        self.db
-            .ingest_external_file_cf_opts(self.cf_handle(cf)?, &options, paths)
-            .map_err(damage_reporting_error_mapper(&self.detected_corruption))?;
-        drop(write_permit);
+        // A file that overlaps a memtable needs its flush. RocksDB would keep all writers out until that has ended.
+        options.set_allow_blocking_flush(false);
+
+        let family = self.cf_handle(cf)?;
+        let engine_error = damage_reporting_error_mapper(&self.detected_corruption);
+        let ingest = || {
+            let _write_permit = self.table_repair.write_permit();
+            self.db.ingest_external_file_cf_opts(family, &options, paths.clone())
+        };
+        // The caller is the only writer of these keys, so the new memtable is free of them.
+        while let Err(error) = ingest() {
+            if !error.to_string().contains(NEEDS_FLUSH_ERROR) {
+                return Err(engine_error(error));
+            }
+            self.db.flush_cf(family).map_err(&engine_error)?;
+        }
 
         // Only the manifest knows of these files, so the ledger must have it before their log entry counts as applied.
         self.record_files_in_ledger()

@@ -4,6 +4,7 @@
 //! crash RocksDB recovers to a point in time (a prefix of the batches), and the Raft log is replayed from there.
 //! [`Engine::sync`] advances that point, and with it how far the Raft log may be truncated.
 
+mod backlog;
 mod discard;
 mod encrypted_env;
 mod ingest;
@@ -32,8 +33,8 @@ use rocksdb::{
 };
 
 use super::{
-    Cf, Cursor, DamageDetection, Engine, EngineError, Files, GROUP_SUFFIX_LEN, ObserverSlot, Part, Snapshot,
-    SortedRecords, WriteBatch, WriteOp,
+    Cf, Cursor, DamageDetection, Engine, EngineBacklog, EngineError, Files, GROUP_SUFFIX_LEN, ObserverSlot, Part,
+    Snapshot, SortedRecords, WriteBatch, WriteOp,
     files::DiskFiles,
     ledger::FileChecksum,
     parts::{self, PartWriter},
@@ -89,13 +90,6 @@ const COMPACTION_TRIGGER_DELETIONS: usize = 8 << 10;
 /// An SST file is marked for compaction if at least this fraction of all its records are deletions.
 const COMPACTION_TRIGGER_DELETION_RATIO: f64 = 0.5;
 
-/// The level-0 file counts that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
-/// `level0_slowdown_writes_trigger`.
-const LEVEL_0_FILES_THROTTLE_RANGE: (u64, u64) = (10, 20);
-/// The pending compaction bytes that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
-/// `soft_pending_compaction_bytes_limit`.
-const PENDING_COMPACTION_THROTTLE_RANGE: (u64, u64) = (16 << 30, 64 << 30);
-
 /// A RocksDB option that works around needless compactions. By default, RocksDB immediately rewrites each file that was
 /// ingested while a snapshot was open (see `findings/rocksdb_ingest_rewrite.sh`). That cannot be turned off, so it is
 /// delayed by 30 days.
@@ -115,10 +109,11 @@ const NO_PREALLOCATION_OPTION: &str = "allow_fallocate=false";
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
 
 /// RocksDB's properties that become metrics: the property, the metric's name and its help text.
-const ROCKSDB_PROPERTY_METRICS: [(&str, &str, &str); 6] = [
+const ROCKSDB_PROPERTY_METRICS: [(&str, &str, &str); 7] = [
     ("rocksdb.total-sst-files-size", "rocksdb_sst_bytes", "Size of all SST files."),
     ("rocksdb.estimate-live-data-size", "rocksdb_live_data_bytes", "Estimated size after a full compaction."),
     ("rocksdb.size-all-mem-tables", "rocksdb_memtable_bytes", "Memory of all memtables."),
+    ("rocksdb.num-immutable-mem-table", "rocksdb_immutable_memtables", "Memtables that wait for a flush."),
     ("rocksdb.num-files-at-level0", "rocksdb_level0_files", "Files in level 0."),
     ("rocksdb.estimate-pending-compaction-bytes", "rocksdb_pending_compaction_bytes", "Bytes that await compaction."),
     ("rocksdb.block-cache-usage", "rocksdb_block_cache_bytes", "Memory of the block cache, which all families share."),
@@ -362,8 +357,9 @@ fn database_options(options: RocksOptions, env: Option<&Env>) -> Options {
 
 /// Passes a message of RocksDB to the node's log, under the target `rocksdb`.
 fn forward_rocksdb_log(level: LogLevel, message: &str) {
-    /// RocksDB gives these notes as warnings for every healthy file that it ingests.
-    const HARMLESS_ROCKSDB_WARNINGS: [&str; 2] = ["Tail prefetch size", "opened without unique ID"];
+    /// RocksDB gives these notes as warnings for healthy files that it ingests.
+    const HARMLESS_ROCKSDB_WARNINGS: [&str; 3] =
+        ["Tail prefetch size", "opened without unique ID", "File ingestion handle destroyed"];
     let message = message.trim_end();
     match level {
         LogLevel::Error | LogLevel::Fatal => tracing::error!(target: "rocksdb", "{message}"),
@@ -422,6 +418,7 @@ fn column_family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Option
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
 
     let mut family = sst_file_options(table, Some(cf));
+    backlog::disable_write_stalls(&mut family);
     family.set_level_compaction_dynamic_level_bytes(true);
     // Reads must skip tombstones until they are compacted away, so compact files with many deletions early.
     family.add_compact_on_deletion_collector_factory(
@@ -619,21 +616,8 @@ impl Engine for RocksEngine {
         ROCKSDB_PROPERTY_METRICS.into_iter().map(statistic).chain([runs]).collect()
     }
 
-    fn compaction_debt(&self) -> Result<u32, EngineError> {
-        let measures = [
-            ("rocksdb.num-files-at-level0", LEVEL_0_FILES_THROTTLE_RANGE),
-            ("rocksdb.estimate-pending-compaction-bytes", PENDING_COMPACTION_THROTTLE_RANGE),
-        ];
-
-        // Each measure is scaled to 0..=100 between its two thresholds. The worst of any column family counts.
-        let mut debt = 0;
-        for (cf, _) in CF_NAMES {
-            for (property, (low, high)) in measures {
-                let value = rocksdb_int_property(&self.db, cf, property)?;
-                debt = debt.max((value.clamp(low, high) - low) * 100 / (high - low));
-            }
-        }
-        Ok(debt as u32)
+    fn backlog(&self) -> Result<EngineBacklog, EngineError> {
+        backlog::measure(&self.db, self.largest_memtable_bytes)
     }
 
     fn sync(&self) -> Result<(), EngineError> {

@@ -14,6 +14,7 @@ mod recovery;
 mod refusals;
 mod repair;
 mod reused_addresses;
+mod stalls;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;
 mod verify;

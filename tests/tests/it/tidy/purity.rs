@@ -12,6 +12,7 @@ const PURE: &[&str] = &[
     "raftstore/src/apply/router.rs",
     "raftstore/src/region/",
     "raftstore/src/store/",
+    "raftstore/src/debt.rs",
     "raftstore/src/keys.rs",
     "raftstore/src/repair.rs",
     "raftstore/src/verify/tree.rs",

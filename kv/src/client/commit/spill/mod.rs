@@ -691,7 +691,7 @@ impl SpilledLocksGuard {
         let attempt = client.send_once(route, Body::Prewrite(request), timeout, *deadline).await;
         let is_lost = matches!(attempt, AttemptOutcome::Lost(_));
         // A large write may be slow under load, so its first few timeouts do not use up the deadline.
-        if key_count >= LARGE_WRITE_KEYS {
+        if key_count >= LARGE_WRITE_KEYS || attempt.is_throttled() {
             *deadline = client.renew_deadline(*deadline, &attempt, backoff);
         }
 

@@ -1,0 +1,140 @@
+//! The thread that measures the store's backlog, and reports its [debt](crate::debt).
+//!
+//! Nothing else bounds the memtables, so the measurements must go on whatever hangs. This thread therefore does no I/O.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+        mpsc::{self, Receiver, RecvTimeoutError, Sender},
+    },
+    time::Duration,
+};
+
+use tracing::{error, info, warn};
+
+use super::{Drivers, ThreadJoinGuard, catch_panic};
+use crate::{
+    Event, Instant, MonotonicClock, StoreHandle,
+    debt::{Backlog, BacklogRater, LARGE_WRITES_STOP_DEBT, Rating},
+    engine::Engine,
+};
+
+/// The interval between measurements. The fastest writer fills less than a memtable meanwhile.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Tells other threads for how long one thread's current call has been running.
+#[derive(Default)]
+pub(super) struct CallTimer {
+    /// Zero between calls.
+    started_at_ns: AtomicU64,
+}
+
+impl CallTimer {
+    pub(super) fn time<T>(&self, now: Instant, call: impl FnOnce() -> T) -> T {
+        self.started_at_ns.store(now.0.as_nanos() as u64, Ordering::Relaxed);
+        let result = call();
+        self.started_at_ns.store(0, Ordering::Relaxed);
+        result
+    }
+
+    fn age(&self, now: Instant) -> Duration {
+        match self.started_at_ns.load(Ordering::Relaxed) {
+            0 => Duration::ZERO,
+            ns => now.0.saturating_sub(Duration::from_nanos(ns)),
+        }
+    }
+}
+
+/// What the store's other threads have to do in the state engine.
+#[derive(Default)]
+pub(super) struct EngineWork {
+    pub(super) inline_apply: CallTimer,
+    pub(super) background_apply: CallTimer,
+    pub(super) sync: CallTimer,
+    /// The apply thread's backlog.
+    pub(super) apply_bytes: AtomicU64,
+    pub(super) apply_tasks: AtomicU64,
+}
+
+/// Owns the monitor's thread. Dropping it ends the thread.
+pub(super) struct MonitorThread {
+    // This field must be declared first, so that the channel is closed before the thread is joined.
+    _stop_sender: Sender<()>,
+    _thread: ThreadJoinGuard,
+}
+
+impl MonitorThread {
+    pub(super) fn start(drivers: &Drivers, handle: StoreHandle, work: Arc<EngineWork>) -> std::io::Result<Self> {
+        let monitor = Monitor { engine: drivers.engine.clone(), clock: drivers.clock.clone(), handle, work };
+        let failed = drivers.failed.clone();
+        let (stop_sender, stop_receiver) = mpsc::channel();
+
+        let thread = std::thread::Builder::new().name("store-monitor".into()).spawn(move || {
+            if let Err(reason) = catch_panic(|| monitor.run(&stop_receiver)) {
+                error!(reason, "the store stops");
+                failed(reason);
+            }
+        })?;
+        Ok(MonitorThread { _stop_sender: stop_sender, _thread: ThreadJoinGuard(Some(thread)) })
+    }
+}
+
+struct Monitor {
+    engine: Arc<dyn Engine>,
+    clock: Arc<dyn MonotonicClock>,
+    handle: StoreHandle,
+    work: Arc<EngineWork>,
+}
+
+impl Monitor {
+    fn run(&self, stop_receiver: &Receiver<()>) -> Result<(), String> {
+        let mut rater = BacklogRater::default();
+        let mut measured_at = self.clock.now();
+        let mut reported_debt = 0;
+        while stop_receiver.recv_timeout(MEASURE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let now = self.clock.now();
+            let elapsed = now.since(std::mem::replace(&mut measured_at, now));
+            let rating = rater.rate(elapsed, &self.measure(now)?);
+            self.publish(&rating, reported_debt);
+
+            if rating.debt() != reported_debt {
+                reported_debt = rating.debt();
+                self.handle.complete(Event::Debt(reported_debt));
+            }
+            if rating.is_slow {
+                self.handle.complete(Event::EngineSlow(elapsed));
+            }
+        }
+        Ok(())
+    }
+
+    fn measure(&self, now: Instant) -> Result<Backlog, String> {
+        Ok(Backlog {
+            engine: self.engine.backlog().map_err(|e| format!("reading the state's properties failed: {e}"))?,
+            are_compactions_paused: self.engine.damage().is_set(),
+            apply_bytes: self.work.apply_bytes.load(Ordering::Relaxed),
+            apply_tasks: self.work.apply_tasks.load(Ordering::Relaxed),
+            inline_apply_age: self.work.inline_apply.age(now),
+            background_apply_age: self.work.background_apply.age(now),
+            sync_age: self.work.sync.age(now),
+        })
+    }
+
+    /// Sets the metrics, and logs when large writes stop or go on.
+    fn publish(&self, rating: &Rating, previous_debt: u32) {
+        let Rating { flush, compaction, apply, .. } = *rating;
+        let metrics = self.handle.metrics_without_refresh();
+        metrics.flush_debt.set(flush.into());
+        metrics.compaction_debt.set(compaction.into());
+        metrics.apply_debt.set(apply.into());
+
+        let is_stopped = rating.debt() >= LARGE_WRITES_STOP_DEBT;
+        let was_stopped = previous_debt >= LARGE_WRITES_STOP_DEBT;
+        if is_stopped && !was_stopped {
+            warn!(flush, compaction, apply, "the state engine is too far behind: the store takes no large writes");
+        } else if was_stopped && !is_stopped {
+            info!("the store takes large writes again");
+        }
+    }
+}
