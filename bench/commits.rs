@@ -101,8 +101,9 @@ async fn run() {
 
         let failed = Arc::new(|reason| panic!("{reason}"));
         let transport = Arc::new(DirectTransport { peers: peers.clone() });
+        let tasks = raftstore::driver::tasks::TaskRegistry::new(clock.clone());
         let drivers =
-            Drivers { engine, log, transport, clock: clock.clone(), free_bytes: Arc::new(|| u64::MAX), failed };
+            Drivers { engine, log, transport, clock: clock.clone(), free_bytes: Arc::new(|| u64::MAX), failed, tasks };
         running.push(RunningStore::start(core, handle, drivers).expect("threads"));
     }
 

@@ -16,7 +16,7 @@ use proto::{
 };
 use raftstore::{MonotonicClock, Target};
 
-use crate::{deadlock::Deadlock, packed::PackedRows, row_locks::WaitEdge};
+use crate::{deadlock::Deadlock, packed::PackedRows, row_locks::WaitEdge, supervisor::Supervisor};
 
 /// The failure of a call that got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -209,7 +209,7 @@ pub trait Clock: MonotonicClock {
 
 /// Starts this node's background tasks. They are dropped when the node stops or crashes.
 pub trait Spawn: Send + Sync + 'static {
-    /// Runs `task` to its end.
+    /// Runs `task` to its end. A task that serves the whole node starts through [`crate::Supervise`] instead.
     fn spawn(&self, task: BoxFuture<'static, ()>);
     /// Like `spawn`, for the work of a large statement or a job. Uses separate threads, so that leases and short
     /// requests do not wait behind it.
@@ -219,6 +219,10 @@ pub trait Spawn: Send + Sync + 'static {
     /// Runs blocking work, such as computation or file reads, on a thread where it delays no task.
     fn offload(&self, work: Box<dyn FnOnce() + Send>) {
         self.spawn(Box::pin(async move { work() }));
+    }
+    /// Returns what watches this node's standing tasks. Without it, their panics are not caught.
+    fn supervisor(&self) -> Option<Arc<Supervisor>> {
+        None
     }
 }
 

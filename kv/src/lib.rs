@@ -99,6 +99,7 @@ pub mod service;
 mod sorted_run;
 pub mod space;
 pub mod store;
+pub mod supervisor;
 mod table_claims;
 pub mod txn;
 
@@ -121,6 +122,7 @@ pub use graphs::{DistanceToQuery, EntrySink, KeyTest, VectorGraph, VectorSearch}
 pub use jobs::{Job, JobKind, JobScheduler};
 pub use packed::PackedRows;
 pub use proto::wire::RowLockMode;
+pub use raftstore::Backoff;
 /// Monotonic time, with which the SQL layer measures its leases and timeouts.
 pub use raftstore::{Instant, MonotonicClock};
 pub use row_cache::{RowCacheLimits, SHORT_SCAN_ROWS};
@@ -130,5 +132,6 @@ pub use service::{
 pub use sorted_run::{SortedRun, SortedRunBuilder};
 pub use space::{Namespaces, SpaceError};
 pub use store::RegionStore;
+pub use supervisor::Supervise;
 pub use table_claims::TableClaims;
 pub use txn::sorted_writes::SortedWrite;

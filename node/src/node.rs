@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
-use futures::future::BoxFuture;
-use kv::{Clock, Spawn, StoreScan};
+use futures::future::{BoxFuture, pending};
+use kv::{Clock, Spawn, StoreScan, Supervise};
 use parking_lot::Mutex;
 use proto::{
     ClusterId, PD_REGION, StoreId,
@@ -42,7 +42,7 @@ use crate::{
     links::{LinkMonitor, LinkStatus, MonitoredCluster},
     load::LoadMeter,
     membership::FoundingOutcome,
-    operator_steps::StepRunner,
+    operator_steps::{self, StepRunner},
     pd::discovery::PdDiscovery,
     pd::{
         ClusterClock,
@@ -266,7 +266,8 @@ impl Node {
                 book: self.book.clone(),
                 pd: pd.clone(),
             };
-            self.drivers.spawn.spawn(Box::pin(links.run(peers, self.drivers.spawn.clone())));
+            // Only the task knows which routes it has applied.
+            self.drivers.spawn.spawn_vital("links", links.run(peers, self.drivers.spawn.clone()));
         }
 
         let Drivers { rpc, clock, .. } = self.drivers.clone();
@@ -274,7 +275,7 @@ impl Node {
         let membership = self.membership.clone();
         let book = self.book.clone();
         let discovery = PdDiscovery { cluster, join, membership, book, pd: pd.clone(), rpc, clock };
-        self.drivers.spawn.spawn(Box::pin(discovery.run()));
+        self.drivers.spawn.spawn_restartable("PD discovery", move || discovery.clone().run());
 
         let store = match founded {
             FoundingOutcome::As(store) => {
@@ -307,7 +308,9 @@ impl Node {
 
         // `running` is set before the store runs, so that the answers to its first Raft messages are accepted.
         self.drivers.runner.run(core, handle, Arc::new(transport)).map_err(StartError::Refused)?;
-        self.spawn_tasks();
+        self.spawn_pd_tasks();
+        self.spawn_store_tasks();
+        self.spawn_membership_tasks();
         tracing::info!(%store, cluster = %format!("{:x}", cluster.0), address = self.config.address, "the node runs");
         Ok(())
     }
@@ -450,7 +453,7 @@ impl Node {
         })
     }
 
-    fn spawn_tasks(self: &Arc<Self>) {
+    fn new_heartbeat(&self) -> Arc<Heartbeat> {
         let running = self.running();
         let Drivers { engine, clock, spawn, .. } = self.drivers.clone();
         let steps = StepRunner::new(
@@ -463,7 +466,7 @@ impl Node {
             spawn,
         );
 
-        let heartbeat = Arc::new(Heartbeat {
+        Arc::new(Heartbeat {
             membership: self.membership.clone(),
             cluster: running.cluster,
             record: self.store_record(running.sender.store.0),
@@ -479,7 +482,14 @@ impl Node {
             stopping: self.stopping.clone(),
             end: self.stop_reason.clone(),
             has_reported: self.has_reported.clone(),
-        });
+        })
+    }
+
+    /// Starts the tasks with which this node acts as PD, and talks to PD.
+    fn spawn_pd_tasks(&self) {
+        let running = self.running();
+        let spawn = &self.drivers.spawn;
+        let heartbeat = self.new_heartbeat();
 
         let rounds = PeriodicVerifier {
             verifier: running.verifier.clone(),
@@ -487,40 +497,74 @@ impl Node {
             clock: self.drivers.clock.clone(),
             counts: running.verify_counts.clone(),
         };
-        self.drivers.spawn.spawn(Box::pin(rounds.run()));
+        spawn.spawn_restartable("replica checks", move || rounds.clone().run());
 
         let client = running.client.clone();
         let pd = running.pd.clone();
         let clock = self.drivers.clock.clone();
-        self.drivers.spawn.spawn(Box::pin(fence_previous_processes(client, pd, clock)));
+        let fence = move || fence_previous_processes(client.clone(), pd.clone(), clock.clone());
+        spawn.spawn_restartable("fencing of earlier processes", fence);
 
         let pd = running.pd.clone();
-        let spawn = self.drivers.spawn.clone();
-        let hand_over = move |handover| spawn.spawn(Box::pin(pd.clone().hand_over_timestamps(handover)));
-        self.drivers.spawn.spawn(Box::pin(running.role.clone().run(hand_over)));
-        self.drivers.spawn.spawn(Box::pin(heartbeat.clone().run()));
-        self.drivers.spawn.spawn(Box::pin(heartbeat.listen()));
+        let spawner = spawn.clone();
+        let hand_over = move |handover| spawner.spawn(Box::pin(pd.clone().hand_over_timestamps(handover)));
+        let role = running.role.clone().run(hand_over);
+        spawn.spawn_vital("PD role", async move {
+            role.await;
+            // The store has stopped. Its threads report why, which may call for a restart with another store.
+            pending::<()>().await;
+        });
+
+        spawn.spawn_vital("heartbeats", heartbeat.clone().run());
+        spawn.spawn_restartable(operator_steps::TASK_NAME, move || heartbeat.clone().listen());
+    }
+
+    /// Starts the tasks that look after the store's data.
+    fn spawn_store_tasks(&self) {
+        let running = self.running();
+        let spawn = &self.drivers.spawn;
+
+        let store = running.store.clone();
         let Drivers { engine, clock, .. } = self.drivers.clone();
-        self.drivers.spawn.spawn(Box::pin(crate::verify::upkeep::run(running.store.clone(), engine, clock)));
-        self.drivers.spawn.spawn(Box::pin(running.public_kv.eventual.clone().carry()));
+        let upkeep = move || crate::verify::upkeep::run(store.clone(), engine.clone(), clock.clone());
+        spawn.spawn_restartable("quarantined ranges", upkeep);
 
-        let role = running.role.clone();
-        let client = running.client.clone();
+        let eventual = running.public_kv.eventual.clone();
+        spawn.spawn_restartable("eventual writes", move || eventual.clone().carry());
+
         let clock = self.drivers.clock.clone();
-        self.drivers.spawn.spawn_bulk(Box::pin(GcRounds { role, client, clock }.run()));
-        self.drivers.spawn.spawn_bulk(Box::pin(running.old_versions.clone().run()));
-        self.drivers.spawn.spawn(Box::pin(running.kv_rpc.service.clone().keep_resolving()));
-        self.drivers.spawn.spawn(Box::pin(self.clone().check_join_list()));
+        let rounds = GcRounds { role: running.role.clone(), client: running.client.clone(), clock };
+        spawn.spawn_restartable_bulk("GC safe point", move || rounds.clone().run());
+
+        let old_versions = running.old_versions.clone();
+        spawn.spawn_restartable_bulk("old versions", move || old_versions.clone().run());
+
+        // It changes the read leases, on which the order of reads and writes depends.
+        spawn.spawn_vital("resolved timestamps", running.kv_rpc.service.clone().keep_resolving());
+    }
+
+    /// Starts the tasks that keep this store a member of its cluster, and its copies out.
+    fn spawn_membership_tasks(self: &Arc<Self>) {
+        let running = self.running();
+        let spawn = &self.drivers.spawn;
+
+        let node = self.clone();
+        spawn.spawn_restartable("join list", move || node.clone().check_join_list());
 
         let announcements = self.admission.clone().keep_admitted(running.store.clone(), self.stop_reason.clone());
-        self.drivers.spawn.spawn(Box::pin(announcements));
-        self.drivers.spawn.spawn(Box::pin(self.admission.clone().keep_generations()));
+        spawn.spawn_vital("admission", async move {
+            announcements.await;
+            // The task has ordered the node to stop, or to replace its store.
+            pending::<()>().await;
+        });
+        spawn.spawn_vital("directory generations", self.admission.clone().keep_generations());
 
         if self.is_rebuilding() {
             let membership = self.membership.clone();
             let pd = running.pd.clone();
             let clock = self.drivers.clock.clone();
-            self.drivers.spawn.spawn(Box::pin(replacement::remove_predecessors(membership, pd, clock)));
+            let remove = move || replacement::remove_predecessors(membership.clone(), pd.clone(), clock.clone());
+            spawn.spawn_restartable("removal of replaced stores", remove);
         }
     }
 

@@ -23,6 +23,9 @@ use tokio::sync::watch;
 
 use crate::{load::LoadMeter, region_size::SizeHistogramBuilder, split_borders, split_keys, warm_up::WarmUp};
 
+/// The name of the standing task that receives the steps.
+pub(crate) const TASK_NAME: &str = "scheduling steps";
+
 /// The maximum number of failed scheduling steps (such as splits) that are queued for the next heartbeat to PD. Further
 /// failures are dropped, and PD notices them when the step times out.
 const FAILURES_MAX: usize = 1_000;
@@ -131,7 +134,10 @@ impl StepRunner {
     async fn run(&self, region: RegionId, step: RegionStep) {
         let operator_id = step.operator_id;
         let index = step.index;
-        let result = self.execute_step(region, step).await;
+        // After a panic too the region must become free for its next step.
+        let execution = Box::pin(self.execute_step(region, step));
+        let outcome = kv::supervisor::contain_panic(self.spawn.supervisor(), TASK_NAME, execution).await;
+        let result = outcome.unwrap_or_else(|reason| Err(refused(format!("internal error: {reason}"))));
         self.running.lock().remove(&region);
 
         if let Err(FailedStep { reason, retryable: again }) = result {

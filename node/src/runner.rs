@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use raftstore::{
     StoreCore, StoreHandle, Transport,
-    driver::{Drivers, RunningStore},
+    driver::{Drivers, RunningStore, tasks::TaskRegistry},
     engine::Engine,
     log::LogEngine,
 };
@@ -37,19 +37,21 @@ pub struct StoreThreads {
     pub disk: DiskProbe,
     /// Called with the reason when the store has failed. The process must then exit.
     pub failed: Arc<dyn Fn(String) + Send + Sync>,
+    tasks: Arc<TaskRegistry>,
     running: Mutex<Option<RunningStore>>,
 }
 
 impl StoreThreads {
-    /// Creates the runner without starting its threads.
+    /// Creates the runner without starting its threads, which `tasks` will supervise.
     pub fn new(
         engine: Arc<dyn Engine>,
         log: Arc<dyn LogEngine>,
         clock: Arc<dyn kv::Clock>,
         disk: DiskProbe,
         failed: Arc<dyn Fn(String) + Send + Sync>,
+        tasks: Arc<TaskRegistry>,
     ) -> Self {
-        StoreThreads { engine, log, clock, disk, failed, running: Mutex::new(None) }
+        StoreThreads { engine, log, clock, disk, failed, tasks, running: Mutex::new(None) }
     }
 
     /// Stops the store's threads. Requests that are still pending fail with an "outcome unknown" error.
@@ -70,6 +72,7 @@ impl StoreRunner for StoreThreads {
             clock: self.clock.clone(),
             free_bytes: Arc::new(move || disk().available_bytes),
             failed: self.failed.clone(),
+            tasks: self.tasks.clone(),
         };
 
         let store = RunningStore::start(core, handle, drivers).map_err(|e| format!("no thread for the store: {e}"))?;

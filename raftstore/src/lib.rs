@@ -41,6 +41,7 @@
 
 pub mod api;
 pub mod apply;
+mod backoff;
 pub mod clock;
 pub mod config;
 pub mod damage;
@@ -65,6 +66,7 @@ pub mod verify;
 
 pub use api::{AdminError, NewRegion, PeerChange, PeerProgress, ProposeError, RegionSnapshot, Target};
 pub use apply::Applier;
+pub use backoff::Backoff;
 pub use clock::{Instant, MonotonicClock};
 pub use config::{DEFAULT_DISK_RESERVE, Limits, LogBounds, Planted, StoreConfig, TIGHT_DISK_MARGIN};
 pub use effect::{Effects, Event, LogConflict};

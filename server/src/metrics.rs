@@ -31,6 +31,7 @@ pub fn exposition(server: &Server) -> String {
 
 fn render(scrape: ScrapeRegistry, server: &Server) -> String {
     add_process_metrics(&scrape, server);
+    add_task_metrics(&scrape, &server.tasks.standing().statuses());
     add_statement_metrics(&scrape, server);
     add_storage_metrics(&scrape, server);
     add_link_metrics(&scrape, &server.node.links());
@@ -112,6 +113,14 @@ fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
     scrape.counter("sql_errors_total", "Statements that failed.", load(&counters.errors));
     scrape.counter("raft_messages_dropped_total", "Raft messages that found no room.", server.streams.dropped());
     scrape.gauge("background_tasks", "Background tasks that run.", server.tasks.len() as u64);
+}
+
+fn add_task_metrics(scrape: &ScrapeRegistry, tasks: &[kv::supervisor::TaskStatus]) {
+    let failures = Vec::from_iter(tasks.iter().map(|task| (vec![task.name], task.failures)));
+    scrape.counters("task_failures_total", "Panics of a standing task, or of its jobs.", &["task"], &failures);
+
+    let failing = Vec::from_iter(tasks.iter().map(|task| (vec![task.name], u64::from(task.is_failing()))));
+    scrape.gauges("task_failing", "1 if a standing task has failed within the last minute.", &["task"], &failing);
 }
 
 fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {

@@ -20,7 +20,7 @@ use anyhow::{Context, ensure};
 use columnar::{Limits, RowScan};
 use console_api::Console;
 use gateway::{Gateway, config::GatewayConfig};
-use kv::Clock;
+use kv::{Clock, Spawn, Supervise};
 use node::{
     DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StartError, StoreThreads, identity::Identity, links::LinkMonitor,
 };
@@ -146,7 +146,8 @@ impl Server {
         let tasks = Tasks::default();
         let routes = Arc::new(Routes::to(protection::callees(&settings)));
         let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
-        let storage = Storage::open(data_dir.clone(), &settings).context(storage::io_errors::OpenFailure)?;
+        let storage =
+            Storage::open(data_dir.clone(), &settings, tasks.standing()).context(storage::io_errors::OpenFailure)?;
         if settings.is_single_node() {
             check_has_no_peers(&storage)?;
         }
@@ -158,9 +159,10 @@ impl Server {
         let log = storage.log.clone();
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let disk = disk_probe(settings.data_dir.clone()).context("asking how much room the disk has")?;
+        let failed = storage.failure_callback();
+        let registry = tasks.standing().clone();
         let threads =
-            StoreThreads::new(engine.clone(), log.clone(), clock.clone(), disk.clone(), storage.failure_callback());
-        let threads = Arc::new(threads);
+            Arc::new(StoreThreads::new(engine.clone(), log.clone(), clock.clone(), disk.clone(), failed, registry));
 
         let links = FrameLinks::new(tls.clone(), routes.clone(), tasks.clone());
         let drivers = Drivers {
@@ -184,7 +186,7 @@ impl Server {
         let session_hosts = SessionHosts { node: node.clone(), channels: channels.clone() };
         sql_listener.relay.peers.get_or_init(|| Arc::new(session_hosts));
         settings.memory.enforce(&node);
-        kv::Spawn::spawn(&tasks, Box::pin(crate::memory::watch()));
+        tasks.spawn_restartable("memory watch", crate::memory::watch);
 
         let console_host = console_api::Host {
             node: node.clone(),
@@ -228,29 +230,37 @@ impl Server {
         let protection = self.protection.clone();
         let callees = protection::callees(&self.settings);
         let engine = self.query_engines.0.clone();
-        self.tasks.run("gRPC port", async move {
+
+        // The ports are vital, because a task that fails takes its listener with it.
+        self.tasks.spawn_vital("gRPC port", async move {
             if let Err(error) = server::serve(services, engine, grpc, protection, callees, stopping).await {
                 tracing::error!(%error, "the gRPC port is closed");
             }
         });
 
-        self.tasks.run("SQL port", self.sql_listener.clone().serve(sql));
+        self.tasks.spawn_vital("SQL port", self.sql_listener.clone().serve(sql));
         if let Some(flight) = flight {
             let serving = flight::serve(self.sql_listener.clone(), flight, self.tasks.clone());
-            self.tasks.run("Flight SQL port", serving);
+            self.tasks.spawn_vital("Flight SQL port", serving);
         }
+        self.tasks.spawn_vital("HTTP port", http::serve(self.clone(), http));
 
-        self.tasks.run("statement probe", self.sql_listener.clone().probe());
+        let probed = self.sql_listener.clone();
+        self.tasks.spawn_restartable("statement probe", move || probed.clone().probe());
+        let logged = self.sql_listener.clone();
+        self.tasks.spawn_restartable("log of lock waits", move || logged.clone().log_lock_waits());
         console_api::start_recording(&self.console);
-        self.tasks.run("log of lock waits", self.sql_listener.clone().log_lock_waits());
-        self.tasks.run("HTTP port", http::serve(self.clone(), http));
     }
 
     /// Joins an existing cluster or bootstraps a new one, and loads the catalog. Returns once the node serves SQL.
     pub async fn start(self: &Arc<Self>) -> anyhow::Result<()> {
         self.node.start().await?;
-        self.tasks.run("data directory", storage::keep_up(Arc::downgrade(self)));
-        self.tasks.run("files of damaged stores", storage::set_aside::clean_up(Arc::downgrade(self)));
+
+        let server = Arc::downgrade(self);
+        self.tasks.spawn_restartable("data directory", move || storage::keep_up(server.clone()));
+        let server = Arc::downgrade(self);
+        self.tasks.spawn_restartable("files of damaged stores", move || storage::set_aside::clean_up(server.clone()));
+
         if let Some(service) = self.node.kv_service() {
             service.serve_vectors(Arc::new(hnsw::Hnsw));
         }
@@ -289,19 +299,12 @@ impl Server {
         let routes = self.routes.clone();
         let key_command = settings.security.backup_key_command.clone();
         let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes, key_command };
-        backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
+        backups
+            .start(self.tasks.supervisor(), self.stopping.subscribe())
+            .context("starting the thread for scheduled backups")?;
 
         self.node.serve_gateway(gateway.clone());
-        self.tasks.run("CPU shares", share_cpu(&gateway));
-        self.tasks.run("summary repair", gateway::summary_repair::run(Arc::downgrade(&gateway)));
-        kv::Spawn::spawn_bulk(&self.tasks, Box::pin(sql_node.evict_after_changes()));
-
-        // Subscription workers end with the clients' sessions, so that they can still release their origins.
-        let mut phase = self.sql_listener.watch_phase();
-        let draining = Box::pin(async move { drop(phase.wait_for(|phase| *phase != Phase::Serving).await) });
-        self.tasks.run("subscriptions", subscriber::run(Arc::clone(&sql_node), draining));
-        self.tasks.run("row-level TTL", ttl::run(Arc::clone(&sql_node), Box::pin(self.wait_for_stop())));
-        self.tasks.run("pg_cron", cron::run(Arc::clone(&sql_node), Box::pin(self.wait_for_stop())));
+        self.spawn_sql_services(&sql_node);
 
         // Until then `flaredb.stores` would show this node with the addresses of its previous start, or with none.
         self.node.wait_for_first_heartbeat().await;
@@ -311,6 +314,41 @@ impl Server {
         let flight = settings.flight_listen.map(tracing::field::display);
         tracing::info!(sql = %settings.sql_listen, http = %settings.http_listen, flight, "SQL is served");
         Ok(())
+    }
+
+    /// Starts the standing tasks that need the SQL layer.
+    fn spawn_sql_services(&self, sql_node: &Arc<SqlNode>) {
+        kv::resource_group::measure_with(kv::resource_group::CpuClocks {
+            thread_time: platform::clock::thread_cpu_time,
+            now: || kv::MonotonicClock::now(&SystemClock),
+        });
+        let gateway = Arc::clone(sql_node.gateway());
+        self.tasks.spawn_restartable("CPU shares", move || share_cpu(&gateway));
+
+        let gateway = Arc::downgrade(sql_node.gateway());
+        self.tasks.spawn_restartable("summary repair", move || gateway::summary_repair::run(gateway.clone()));
+
+        let node = Arc::downgrade(sql_node);
+        self.tasks.spawn_restartable_bulk("cache eviction", move || SqlNode::evict_after_changes(node.clone()));
+
+        // Subscription workers end with the clients' sessions, so that they can still release their origins.
+        let node = Arc::clone(sql_node);
+        let phase = self.sql_listener.watch_phase();
+        self.tasks.spawn_restartable(subscriber::TASK_NAME, move || {
+            let mut phase = phase.clone();
+            let draining = async move { drop(phase.wait_for(|phase| *phase != Phase::Serving).await) };
+            subscriber::run(Arc::clone(&node), Box::pin(draining))
+        });
+
+        let node = Arc::clone(sql_node);
+        let stopping = self.stopping.subscribe();
+        let run_ttl = move || ttl::run(Arc::clone(&node), Box::pin(wait_for_stop(stopping.clone())));
+        self.tasks.spawn_restartable(ttl::TASK_NAME, run_ttl);
+
+        let node = Arc::clone(sql_node);
+        let stopping = self.stopping.subscribe();
+        let run_cron = move || cron::run(Arc::clone(&node), Box::pin(wait_for_stop(stopping.clone())));
+        self.tasks.spawn_restartable(cron::TASK_NAME, run_cron);
     }
 
     /// Waits until a fork has stopped the backups, subscriptions and jobs that it has inherited from its original.
@@ -325,7 +363,8 @@ impl Server {
     /// Lets the columnar engine send tasks to the other nodes, and run theirs.
     fn join_query_workers(&self) {
         let channels = Channels::with_routes(self.tls.clone(), self.routes.clone());
-        let cleanup = self.query_engines.0.join(columnar::Cluster {
+        let engine = self.query_engines.0.clone();
+        engine.join(columnar::Cluster {
             client: self.node.client(),
             clock: Arc::new(SystemClock),
             release: self.settings.build.release.clone(),
@@ -334,7 +373,7 @@ impl Server {
                 channels.open_for_exchanges(address).ok().map(columnar::ExchangeChannel::new)
             }),
         });
-        self.tasks.run("clean-up of query tasks", cleanup);
+        self.tasks.spawn_restartable("clean-up of query tasks", move || engine.clean_up(Arc::new(SystemClock)));
     }
 
     /// Whether the node serves SQL clients, or why not.
@@ -377,6 +416,7 @@ impl Server {
     pub async fn drain(&self) {
         let address = &self.settings.advertise;
         tracing::info!(address, "draining: sessions end, leaderships move");
+        self.tasks.standing().stop();
         self.sql_listener.drain(SESSION_GRACE).await;
         self.node.drain(LEADER_GRACE).await;
         self.stop();
@@ -384,17 +424,24 @@ impl Server {
         tracing::info!(address, "the node has stopped");
     }
 
-    /// Returns a future that completes once [`Self::stop`] has been called.
-    fn wait_for_stop(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut stopping = self.stopping.subscribe();
-        async move { drop(stopping.wait_for(|is_stopping| *is_stopping).await) }
-    }
-
     /// Closes the gRPC port and stops the store's threads, without waiting for sessions or moving leaderships.
     pub fn stop(&self) {
+        self.tasks.standing().stop();
         self.stopping.send_replace(true);
         self.threads.stop();
     }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // The gRPC port closes when `stopping` is dropped, which is no failure.
+        self.tasks.standing().stop();
+    }
+}
+
+/// Completes once [`Server::stop`] has been called.
+async fn wait_for_stop(mut stopping: watch::Receiver<bool>) {
+    drop(stopping.wait_for(|is_stopping| *is_stopping).await);
 }
 
 /// Builds the main runtime for sockets and sessions, with one thread per core.
@@ -413,12 +460,8 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
         .build()
 }
 
-/// Starts to measure the CPU time of resource groups. Returns the task that divides the cores among those of `gateway`.
+/// Returns the task that divides the cores among the resource groups of `gateway`.
 fn share_cpu(gateway: &Gateway) -> futures::future::BoxFuture<'static, ()> {
-    kv::resource_group::measure_with(kv::resource_group::CpuClocks {
-        thread_time: platform::clock::thread_cpu_time,
-        now: || kv::MonotonicClock::now(&SystemClock),
-    });
     let gauge = gateway::resources::CpuGauge {
         cores: platform::cores::available_cores(),
         process_time: platform::clock::process_cpu_time,

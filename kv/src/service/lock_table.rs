@@ -11,13 +11,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt, channel::oneshot};
+use futures::channel::oneshot;
 use parking_lot::Mutex;
 use proto::{KeyRange, RegionId, Timestamp, wire, wire::RowLockMode};
 use raftstore::Instant;
 
 use crate::{
-    Clock, Pd, Spawn,
+    Clock, Pd, Spawn, Supervise,
     deadlock::report_pause,
     mvcc::Lock,
     row_locks::{AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, StoredLock, WaitEdge, Waiter},
@@ -375,34 +375,34 @@ impl RowLockTable {
         }
 
         let table = self.clone();
-        let report = async move {
-            let mut wait_count = 0;
-            loop {
-                table.clock.sleep(report_pause(wait_count)).await;
-                let waits = table.wait_edges_to_report();
-                wait_count = waits.len();
-                if waits.is_empty() {
-                    table.is_reporting_waits.store(false, Ordering::SeqCst);
-                    // Check again. A new waiter may have arrived before the flag was cleared, and started no task.
-                    if table.wait_edges_to_report().is_empty() || table.is_reporting_waits.swap(true, Ordering::SeqCst)
-                    {
-                        return;
-                    }
-                    continue;
-                }
+        self.spawner.spawn_restartable("lock wait reports", move || table.clone().report_waits());
+    }
 
-                match table.pd.report_waits(waits).await {
-                    Ok(deadlocks) => {
-                        for deadlock in deadlocks {
-                            table.resolve_deadlock(deadlock);
-                        }
-                    }
-                    // Without PD no deadlocks are detected, and the waiters keep waiting.
-                    Err(error) => tracing::debug!(%error, "who waits for whom was not reported"),
+    async fn report_waits(self: Arc<Self>) {
+        let mut wait_count = 0;
+        loop {
+            self.clock.sleep(report_pause(wait_count)).await;
+            let waits = self.wait_edges_to_report();
+            wait_count = waits.len();
+            if waits.is_empty() {
+                self.is_reporting_waits.store(false, Ordering::SeqCst);
+                // Check again. A new waiter may have arrived before the flag was cleared, and started no task.
+                if self.wait_edges_to_report().is_empty() || self.is_reporting_waits.swap(true, Ordering::SeqCst) {
+                    return;
                 }
+                continue;
             }
-        };
-        self.spawner.spawn(report.boxed());
+
+            match self.pd.report_waits(waits).await {
+                Ok(deadlocks) => {
+                    for deadlock in deadlocks {
+                        self.resolve_deadlock(deadlock);
+                    }
+                }
+                // Without PD no deadlocks are detected, and the waiters keep waiting.
+                Err(error) => tracing::debug!(%error, "who waits for whom was not reported"),
+            }
+        }
     }
 
     /// Resolves a deadlock, normally by ending the victim's wait with an error.

@@ -27,7 +27,7 @@ use super::{
     check_keys_in_region, read::reply_with_body,
 };
 use crate::{
-    Reply,
+    Reply, Supervise,
     critical_path::{self, PathMark},
     mvcc::MvccError,
     planted::Planted,
@@ -152,7 +152,8 @@ impl SharedServiceState {
         );
         if !table.has_maintenance_task {
             table.has_maintenance_task = true;
-            self.spawner.spawn(self.clone().maintain_sequences().boxed());
+            let state = self.clone();
+            self.spawner.spawn_restartable("sequences", move || state.clone().maintain_sequences());
         }
         sequence
     }

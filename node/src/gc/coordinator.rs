@@ -15,6 +15,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(20 * 60);
 
 /// The task that advances the safe point while this node is PD.
+#[derive(Clone)]
 pub struct GcCoordinator {
     /// This node's PD role. The coordinator works only while the node is the active PD.
     pub role: Arc<PdRole>,

@@ -14,7 +14,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{BoxFuture, Either, select};
-use kv::{Clock, PdError, Spawn, critical_path::PathMark, deadlock::Deadlock, row_locks::WaitEdge};
+use kv::{Clock, PdError, Spawn, Supervise, critical_path::PathMark, deadlock::Deadlock, row_locks::WaitEdge};
 use parking_lot::{Mutex, RwLock};
 use proto::{
     ClusterId, KeyRange, PROTOCOL_VERSION, Region, StoreId, Timestamp,
@@ -625,7 +625,8 @@ impl kv::Pd for PdClient {
         };
 
         if starts_request {
-            self.inner.drivers.spawn.spawn(Box::pin(self.clone().fetch_timestamps()));
+            let client = self.clone();
+            self.inner.drivers.spawn.spawn_restartable("timestamp requests", move || client.clone().fetch_timestamps());
         }
 
         let mark = PathMark::now();
@@ -645,7 +646,9 @@ impl kv::Pd for PdClient {
         let spare = queue.prefetched.0.next().filter(|_| now < queue.prefetched.1).map(Timestamp);
         if queue.next_renewal.is_some() && queue.renewals_end.replace(now + SPARE_IDLE_TIME).is_none() {
             drop(queue);
-            spawn.spawn(Box::pin(renew_spare_timestamps(Arc::downgrade(&self.inner), Arc::clone(clock))));
+            let client = Arc::downgrade(&self.inner);
+            let clock = Arc::clone(clock);
+            spawn.spawn_restartable("spare timestamps", move || renew_spare_timestamps(client.clone(), clock.clone()));
         }
         spare
     }

@@ -16,6 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The task that asks a node's peers where PD is.
+#[derive(Clone)]
 pub(crate) struct PdDiscovery {
     pub cluster: ClusterId,
     /// The addresses of `--join`. All founders may be gone, so these may be the only peers that a new node knows.

@@ -40,6 +40,7 @@ pub struct VerifyCounts {
 }
 
 /// One node's task for the background replica check.
+#[derive(Clone)]
 pub struct PeriodicVerifier {
     /// Compares the replicas of one region.
     pub verifier: Arc<Verifier>,

@@ -181,7 +181,8 @@ impl Host {
         });
         let engine = disk.engine.clone();
         let log = disk.log.clone();
-        let threads = Arc::new(StoreThreads::new(engine, log, clock.clone(), probe.clone(), failed));
+        let registry = kv::supervisor::TaskRegistry::new(clock.clone());
+        let threads = Arc::new(StoreThreads::new(engine, log, clock.clone(), probe.clone(), failed, registry));
         let rpc = Arc::new(TestRpc { net: net.clone(), from: address.into() });
 
         let uuid = *uuid(address, Arc::as_ptr(&disk.engine) as u64);

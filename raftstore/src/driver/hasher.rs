@@ -6,6 +6,7 @@ use std::{
     thread::JoinHandle,
 };
 
+use super::Drivers;
 use crate::{
     StoreHandle,
     verify::{HashTask, MAX_QUEUED_HASH_TASKS},
@@ -38,16 +39,16 @@ impl HashTaskQueue {
 
 impl ConsistencyHashWorker {
     /// Starts the low-priority thread that hashes regions, and keeps the results for comparison with other replicas.
-    pub(super) fn start(handle: StoreHandle) -> std::io::Result<ConsistencyHashWorker> {
+    pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<ConsistencyHashWorker> {
         let (sender, tasks) = mpsc::sync_channel::<HashTask>(MAX_QUEUED_HASH_TASKS);
         let thread_handle = handle.clone();
         let run = move || {
             super::time_slice::become_bulk_thread();
-            for task in tasks {
+            for task in &tasks {
                 thread_handle.keep_verified(task.hash());
             }
         };
-        let thread = std::thread::Builder::new().name("store-verify".into()).spawn(run)?;
+        let thread = drivers.tasks.spawn_restartable_thread("store-verify", run)?;
         Ok(ConsistencyHashWorker { thread: Some(thread), queue: Some(HashTaskQueue { sender, store_handle: handle }) })
     }
 

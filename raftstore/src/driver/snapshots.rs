@@ -2,7 +2,6 @@
 //! delayed by an outgoing snapshot.
 
 use std::{
-    panic::AssertUnwindSafe,
     sync::{
         Arc,
         mpsc::{self, Sender},
@@ -10,7 +9,7 @@ use std::{
     thread::JoinHandle,
 };
 
-use tracing::{debug, error};
+use tracing::debug;
 
 use super::Drivers;
 use crate::{SnapshotDriver, StoreHandle, effect::SnapshotTask};
@@ -54,24 +53,17 @@ impl SnapshotWorkers {
     /// Starts a thread that runs snapshot tasks in order, and returns its queue. An error or panic stops the store.
     fn spawn_worker(
         &mut self,
-        name: &str,
+        name: &'static str,
         driver: Arc<SnapshotDriver>,
         drivers: &Drivers,
     ) -> std::io::Result<Sender<SnapshotTask>> {
         let (sender, tasks) = mpsc::channel();
-        let failed = drivers.failed.clone();
-        let run = move || tasks.iter().try_for_each(|task| driver.run(task));
+        let run = move || {
+            let outcome = tasks.iter().try_for_each(|task| driver.run(task));
+            outcome.map_err(|error| format!("taking a snapshot failed: {error}"))
+        };
 
-        let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
-            let reason = match std::panic::catch_unwind(AssertUnwindSafe(run)) {
-                Ok(Ok(())) => return,
-                Ok(Err(error)) => format!("taking a snapshot failed: {error}"),
-                Err(panic) => super::panic_message(&*panic),
-            };
-            error!(reason, "the store stops");
-            failed(reason);
-        })?;
-
+        let thread = drivers.tasks.spawn_vital_thread(name, drivers.failed.clone(), run)?;
         self.threads.push(thread);
         Ok(sender)
     }

@@ -132,6 +132,7 @@ impl Cluster {
             clock: self.clock.clone(),
             free_bytes: Arc::new(|| u64::MAX),
             failed,
+            tasks: raftstore::driver::tasks::TaskRegistry::new(self.clock.clone()),
         };
         let running = RunningStore::start(core, handle.clone(), drivers).unwrap();
         *self.peers.handles[store.0 as usize - 1].lock().unwrap() = Some(handle.clone());

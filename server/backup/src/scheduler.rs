@@ -14,7 +14,6 @@
 
 use std::{
     convert::Infallible,
-    panic::AssertUnwindSafe,
     path::Path,
     sync::{Arc, Weak},
     time::Duration,
@@ -22,17 +21,15 @@ use std::{
 
 use anyhow::{Context, ensure};
 use catalog::error::{SqlError, SqlState};
-use futures::{FutureExt, future::BoxFuture};
+use futures::future::BoxFuture;
 use gateway::Gateway;
-use kv::Clock;
+use kv::{
+    Backoff, Clock,
+    supervisor::{Supervisor, contain_panic, restart_after_panics},
+};
 use platform::{
-    background,
-    channels::Channels,
-    clock::{SystemClock, panic_message},
-    key_source::KeySource,
-    relay::Routes,
-    stubs::admin_client::AdminClient,
-    tls::Tls,
+    background, channels::Channels, clock::SystemClock, key_source::KeySource, relay::Routes,
+    stubs::admin_client::AdminClient, tls::Tls,
 };
 use proto::{
     Timestamp,
@@ -48,14 +45,16 @@ use super::{
 };
 use crate::cluster::{BackupTerm, ScheduleClaim};
 
+/// The name of the standing task.
+const TASK_NAME: &str = "backup schedule";
 /// The interval at which a node checks who has the schedule, and whether a backup is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between steps of the change feed. The stores answer from memory only while the steps are short.
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node waits after it has given the schedule up, so that another node gets it.
 const RESIGN_PAUSE: Duration = Duration::from_secs(3);
-/// The pause after a failed backup. It doubles from the start of this range to its end.
-const BACKUP_PAUSES: std::ops::Range<Duration> = Duration::from_secs(2)..Duration::from_secs(600);
+/// The pauses after failed backups.
+const BACKUP_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
 
 /// A node's part in scheduled backups.
 pub struct Scheduler {
@@ -107,13 +106,17 @@ pub fn prepare_location<'a>(
 
 impl Scheduler {
     /// Runs the scheduler on a thread of its own, until `stopping` turns true or its sender is dropped.
-    pub fn start(self, mut stopping: watch::Receiver<bool>) -> std::io::Result<()> {
+    pub fn start(
+        self,
+        supervisor: Option<Arc<Supervisor>>,
+        mut stopping: watch::Receiver<bool>,
+    ) -> std::io::Result<()> {
         let runtime = background::bulk_runtime(pg::stack::THREAD_STACK_BYTES)?;
         let thread = std::thread::Builder::new().name("backups".to_owned()).stack_size(pg::stack::THREAD_STACK_BYTES);
         let run = move || {
             runtime.block_on(async {
                 tokio::select! {
-                    () = self.run() => {}
+                    () = restart_after_panics(supervisor, TASK_NAME, || self.run()) => {}
                     _ = stopping.wait_for(|stop| *stop) => {}
                 }
             });
@@ -144,10 +147,12 @@ impl Scheduler {
     /// Carries out the schedule until the term ends.
     async fn serve_term(&self, gateway: &Gateway, term: &BackupTerm) {
         tracing::info!(location = term.schedule().location, "this node carries out the backup schedule");
+        // After a panic too this node resigns, so that another one tries, and all can show the error.
+        let work = Box::pin(self.run_backups_and_log(gateway, term));
         let error = tokio::select! {
-            outcome = AssertUnwindSafe(self.run_backups_and_log(gateway, term)).catch_unwind() => match outcome {
+            outcome = contain_panic(gateway.config().spawn.supervisor(), TASK_NAME, work) => match outcome {
                 Ok(Err(error)) => error,
-                Err(panic) => anyhow::anyhow!("internal error: {}", panic_message(&*panic)),
+                Err(reason) => anyhow::anyhow!("internal error: {reason}"),
             },
             () = wait_until_superseded(term) => return,
         };
@@ -230,16 +235,15 @@ impl Scheduler {
     }
 
     async fn take_backups(&self, term: &BackupTerm, storage: &Storage, channels: &Channels) -> Infallible {
-        let mut pause = BACKUP_PAUSES.start;
+        let mut backoff = BACKUP_BACKOFF;
         loop {
             match self.take_next_backup(term, storage, channels).await {
-                Ok(()) => pause = BACKUP_PAUSES.start,
+                Ok(()) => backoff.reset(),
                 Err(error) => {
                     let message = self.format_error(&error);
                     tracing::warn!(error = message, "a scheduled backup has failed");
                     let _ = term.update(|state| state.backup_error.clone_from(&message)).await;
-                    SystemClock.sleep(pause).await;
-                    pause = BACKUP_PAUSES.end.min(pause * 2);
+                    SystemClock.sleep(backoff.next_pause()).await;
                 }
             }
         }

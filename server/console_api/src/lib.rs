@@ -28,7 +28,7 @@ use axum::{
     Router, middleware,
     routing::{get, post},
 };
-use kv::{Clock, Pd};
+use kv::{Clock, Pd, Supervise};
 use node::Node;
 use parking_lot::Mutex;
 use platform::{
@@ -124,9 +124,16 @@ impl Console {
 
 /// Starts the tasks that record the console's history while the node serves.
 pub fn start_recording(console: &Arc<Console>) {
-    console.host.tasks.run("console sampler", sampler::run_local_sampler(console.clone()));
-    console.host.tasks.run("console collector", sampler::run_remote_collector(console.clone()));
-    console.host.tasks.run("console snapshots", snapshots::run_refresh_loop(console.clone()));
+    let tasks = &console.host.tasks;
+
+    let sampled = console.clone();
+    tasks.spawn_restartable("console samples", move || sampler::run_local_sampler(sampled.clone()));
+
+    let collecting = console.clone();
+    tasks.spawn_restartable("console collector", move || sampler::run_remote_collector(collecting.clone()));
+
+    let refreshed = console.clone();
+    tasks.spawn_restartable("console snapshots", move || snapshots::run_refresh_loop(refreshed.clone()));
 }
 
 /// The console's pages and API. The router answers every path that no other route of the port takes.

@@ -2,14 +2,19 @@
 
 use std::{
     panic::AssertUnwindSafe,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use futures::{FutureExt, future::BoxFuture};
+use kv::supervisor::{Supervisor, TaskRegistry};
 use raftstore::{Instant, MonotonicClock};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// The exit code after the failure of a vital task: EX_SOFTWARE of sysexits.
+const VITAL_TASK_FAILED: i32 = 70;
 
 /// The real clocks: CLOCK_BOOTTIME for elapsed time, the wall clock for dates, and tokio's timer for sleeps.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,7 +50,7 @@ impl kv::Clock for SystemClock {
 
 /// Returns a function that reports this process's CPU time, divided by `cores`, which must be above 0.
 pub fn cpu_probe(cores: f64) -> node::CpuProbe {
-    std::sync::Arc::new(move || process_cpu_time().div_f64(cores))
+    Arc::new(move || process_cpu_time().div_f64(cores))
 }
 
 /// The CPU time of this process.
@@ -69,6 +74,7 @@ pub struct Tasks {
     /// not end them.
     bulk_tracker: TaskTracker,
     bulk_ends: CancellationToken,
+    supervisor: Arc<Supervisor>,
 }
 
 impl Default for Tasks {
@@ -76,7 +82,8 @@ impl Default for Tasks {
     /// if a low-priority thread spawns them.
     fn default() -> Self {
         let (tracker, bulk, bulk_ends) = Default::default();
-        Tasks { tracker, runtime: Handle::current(), bulk_tracker: bulk, bulk_ends }
+        let supervisor = Supervisor::new(Arc::new(SystemClock), exit_after_failure);
+        Tasks { tracker, runtime: Handle::current(), bulk_tracker: bulk, bulk_ends, supervisor }
     }
 }
 
@@ -84,6 +91,11 @@ impl Tasks {
     /// Returns the tokio runtime that the tasks run on.
     pub fn runtime(&self) -> &Handle {
         &self.runtime
+    }
+
+    /// Returns the registry of the standing tasks, which are those that [`kv::Supervise`] starts.
+    pub fn standing(&self) -> &Arc<TaskRegistry> {
+        self.supervisor.registry()
     }
 
     /// Completes when [`Tasks::close`] was called and every task has ended.
@@ -102,7 +114,8 @@ impl Tasks {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// Spawns `task`. If it panics, only that task ends, and the panic is logged under the name `description`.
+    /// Spawns the `task` of one request or connection. If it panics, only that task ends, and the panic is logged under
+    /// the name `description`.
     pub fn run(&self, description: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.tracker.spawn_on(catch_panic(description, task), &self.runtime);
     }
@@ -140,6 +153,18 @@ impl kv::Spawn for Tasks {
     fn offload(&self, work: Box<dyn FnOnce() + Send>) {
         self.run("blocking", on_thread(work));
     }
+
+    fn supervisor(&self) -> Option<Arc<Supervisor>> {
+        Some(Arc::clone(&self.supervisor))
+    }
+}
+
+/// Ends the process at once. `std::process::exit` would run RocksDB's destructors, which wait for its compactions.
+#[expect(unsafe_code)]
+fn exit_after_failure(task: &str, reason: &str) {
+    tracing::error!(task, reason, "a vital task has failed, the process ends");
+    // SAFETY: `_exit` has no preconditions. The log is not buffered, and the store's files survive any crash.
+    unsafe { libc::_exit(VITAL_TASK_FAILED) }
 }
 
 /// Runs CPU-heavy or blocking `work` on tokio's blocking thread pool, so that it does not hold up sessions.

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use kv::Clock;
+use kv::{Clock, Supervise};
 use node::FrameSender;
 use parking_lot::Mutex;
 use platform::{
@@ -83,7 +83,8 @@ impl RaftStreams {
             queue: Mutex::default(),
             task: Arc::default(),
         });
-        self.tasks.run("raft stream", stream.clone().run());
+        let sending = stream.clone();
+        self.tasks.spawn_restartable("Raft streams", move || sending.clone().run());
         streams.insert(address.to_owned(), stream.clone());
         stream
     }

@@ -37,6 +37,7 @@ use proto::wire::StoreIdentity;
 use raftstore::{
     BootError,
     damage::{Damage, DamageSlot, Severity},
+    driver::tasks::TaskRegistry,
     engine::{DamageDetection, EngineError, ledger::SyncLedger, rocks::RocksEngine},
     log::FileLog,
 };
@@ -102,7 +103,7 @@ pub enum Restart {
 
 impl Storage {
     /// Opens the engines in a locked data directory. See [`Restart::after_failed_start`] for its errors.
-    pub fn open(data_dir: Arc<DataDir>, settings: &NodeSettings) -> anyhow::Result<Storage> {
+    pub fn open(data_dir: Arc<DataDir>, settings: &NodeSettings, tasks: &Arc<TaskRegistry>) -> anyhow::Result<Storage> {
         data_dir.put_back_if_marked()?;
         data_dir.quarantine_if_marked()?;
         let path = data_dir.sync_ledger();
@@ -138,7 +139,7 @@ impl Storage {
         };
         let (engine, log) = open().map_err(StartError::Boot)?;
 
-        let scrubber = Scrubber::start(&engine, ledger.clone(), damage.clone(), settings.scrub_rate)
+        let scrubber = Scrubber::start(&engine, ledger.clone(), damage.clone(), settings.scrub_rate, tasks)
             .context("starting the scrubber's thread")?;
         Ok(Storage {
             data_dir,

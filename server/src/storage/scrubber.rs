@@ -14,6 +14,7 @@ use std::{
 
 use raftstore::{
     damage::{DamageSlot, Severity},
+    driver::tasks::TaskRegistry,
     engine::{
         ledger::{FileChecksum, SyncLedger},
         rocks::RocksEngine,
@@ -58,20 +59,21 @@ impl Scrubber {
         ledger: Arc<SyncLedger>,
         damage: Arc<DamageSlot>,
         bytes_per_second: u64,
+        tasks: &Arc<TaskRegistry>,
     ) -> std::io::Result<Scrubber> {
         let (stop_sender, stop) = mpsc::channel();
         let counts = Arc::<ScrubCounts>::default();
         if bytes_per_second > 0 {
             let engine = Arc::downgrade(engine);
             let thread = ScrubThread { engine, ledger, damage, bytes_per_second, counts: counts.clone(), stop };
-            std::thread::Builder::new().name("store-scrub".into()).spawn(move || thread.run())?;
+            tasks.spawn_restartable_thread("store-scrub", move || thread.run())?;
         }
         Ok(Scrubber { counts, _stop: stop_sender })
     }
 }
 
 impl ScrubThread {
-    fn run(self) {
+    fn run(&self) {
         let mut pause = FIRST_PAUSE;
         while self.wait(pause) && !self.damage.is_set() {
             pause = PAUSE;

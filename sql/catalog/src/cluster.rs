@@ -54,6 +54,8 @@ pub enum View {
     Standby,
     /// `flaredb.usage`: what each resource group uses on each node.
     Usage,
+    /// `flaredb.tasks`: the standing tasks of all nodes.
+    Tasks,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -76,7 +78,7 @@ pub enum View {
 
 impl View {
     /// The views of the schema `flaredb`, with their names.
-    pub const OWN: [(&str, View); 16] = [
+    pub const OWN: [(&str, View); 17] = [
         ("regions", View::Regions),
         ("region_peers", View::RegionPeers),
         ("placement", View::Placement),
@@ -93,6 +95,7 @@ impl View {
         ("dropped", View::Dropped),
         ("standby", View::Standby),
         ("usage", View::Usage),
+        ("tasks", View::Tasks),
     ];
 
     /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
@@ -165,6 +168,7 @@ impl View {
             View::Dropped => DROPPED,
             View::Standby => STANDBY,
             View::Usage => USAGE,
+            View::Tasks => TASKS,
             View::NamespaceGrants => {
                 &[("namespace", Text), ("grantee", Text), ("may_select", Bool), ("may_update", Bool)]
             }
@@ -209,6 +213,18 @@ const USAGE: &[ColumnSpec] = &[
     ("temp_bytes", Int8),
     ("database_bytes", Int8),
     ("max_database_size", Int8),
+];
+
+/// The columns of `flaredb.tasks`.
+const TASKS: &[ColumnSpec] = &[
+    ("store_id", Int8),
+    ("name", Text),
+    ("kind", Text),
+    ("state", Text),
+    ("is_failing", Bool),
+    ("failures", Int8),
+    ("last_error", Text),
+    ("last_failure", TimestampTz),
 ];
 
 /// The columns of `flaredb.standby`.

@@ -52,9 +52,14 @@ impl Engine {
     }
 
     /// Lets the engine use the other nodes of `cluster`, and work for them. Until then, all plans run on this node.
-    /// Call it once, and keep the returned future running: it frees the memory of finished tasks.
-    pub fn join(&self, cluster: Cluster) -> BoxFuture<'static, ()> {
-        self.workers.join(cluster).boxed()
+    /// Call it once, and keep [`Engine::clean_up`] running from then on.
+    pub fn join(&self, cluster: Cluster) {
+        self.workers.join(cluster);
+    }
+
+    /// Returns the future that frees the memory of finished tasks.
+    pub fn clean_up(&self, clock: Arc<dyn kv::Clock>) -> BoxFuture<'static, ()> {
+        self.workers.clean_up(clock).boxed()
     }
 
     /// Waits until a call to [`Engine::worker`] with these headers may run. Hold the result until the call's response has

@@ -6,7 +6,7 @@ use catalog::{configuration::cron::CronSettings, error::SqlResult};
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{
     Gateway,
-    supervisor::{JobHandle, JobState, LaunchPlan, Launcher, supervise},
+    launcher::{JobHandle, JobState, LaunchPlan, Launcher, run_launcher},
 };
 use pg::extensions::pg_cron;
 use session::SqlNode;
@@ -15,6 +15,9 @@ use crate::{
     plan::{self, Action, Calendar},
     tables::CronTables,
 };
+
+/// The name of the service's standing task.
+pub const TASK_NAME: &str = pg_cron::NAME;
 
 /// The most actions other than firings that a node starts in one second. The others are planned again.
 const MAX_STATE_CHANGES: usize = 16;
@@ -32,7 +35,7 @@ fn scheduled_database(gateway: &Gateway) -> Option<String> {
 /// Runs this node's share of the jobs, until `stop` completes.
 pub fn run(node: Arc<SqlNode>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
     let gateway = Arc::clone(node.gateway());
-    supervise(gateway, Box::new(CronLauncher { node, actions: Vec::new() }), stop)
+    run_launcher(gateway, Box::new(CronLauncher { node, actions: Vec::new() }), stop)
 }
 
 struct CronLauncher {
@@ -43,7 +46,7 @@ struct CronLauncher {
 
 impl Launcher for CronLauncher {
     fn name(&self) -> &'static str {
-        pg_cron::NAME
+        TASK_NAME
     }
 
     fn catalog_delay(&self) -> Duration {

@@ -24,4 +24,4 @@ mod plan;
 mod run;
 mod tables;
 
-pub use launcher::run;
+pub use launcher::{TASK_NAME, run};

@@ -28,6 +28,7 @@ use catalog::{
     store,
 };
 use futures::FutureExt;
+use kv::Supervise;
 use proto::wire::StoreState;
 
 use crate::{Gateway, config::GatewayConfig, temporary::TemporaryStorage};
@@ -147,7 +148,10 @@ impl Gateway {
         all.retain(|garbage| !(matches!(garbage, Garbage::Storage(_)) && garbage.is_temporary()));
         let must_start_worker = self.garbage().push(all, self.config().clock.now() + AGE);
         if must_start_worker {
-            self.config().spawn.spawn_bulk(delete_queued(Arc::downgrade(self), self.config().clone()).boxed());
+            let gateway = Arc::downgrade(self);
+            let config = self.config().clone();
+            let delete = move || delete_queued(gateway.clone(), config.clone());
+            self.config().spawn.spawn_restartable_bulk("garbage", delete);
         }
     }
 

@@ -13,7 +13,7 @@
 //! | [`login`] | login rules and password verifiers |
 //! | [`thread`] | the threads that run sessions, and admission control |
 //! | [`resources`] | the CPU shares and the quotas of databases and roles |
-//! | [`supervisor`] | the loop of background services, such as row-level TTL |
+//! | [`launcher`] | the loop of background services, such as row-level TTL |
 //! | [`garbage`], [`past`] | deleting the data of failed loads, and that of dropped tables once it has expired |
 //! | [`branches`] | copying the rows that branches still lack |
 //!
@@ -27,6 +27,7 @@ pub mod cancel;
 mod client_queues;
 pub mod config;
 pub mod garbage;
+pub mod launcher;
 pub mod liveness;
 pub mod login;
 pub mod notification;
@@ -40,9 +41,9 @@ pub mod sequence;
 pub mod split;
 pub mod statement_statistics;
 pub mod summary_repair;
-pub mod supervisor;
 mod table_loads;
 pub mod table_locks;
+mod tasks;
 mod temporary;
 pub mod thread;
 mod writers;
@@ -235,25 +236,8 @@ impl Gateway {
             }
             self.config.spawn.spawn(xids::remove_lapsed_forever(Arc::downgrade(self), self.config.clone()).boxed());
 
-            let watched = Arc::clone(&catalog);
-            let backends = Arc::clone(&self.backends);
-            self.config.spawn.spawn_bulk(temporary::reclaim(Arc::downgrade(self), self.config.clone()).boxed());
-            self.config.spawn.spawn_bulk(past::sweep_forever(Arc::downgrade(self), self.config.clone()).boxed());
-            let filling = branches::fill_forever(Arc::downgrade(self), Arc::clone(&catalog), self.config.clone());
-            self.config.spawn.spawn_bulk(filling.boxed());
-            self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
-            let counters = Arc::clone(&self.counters.0);
-            self.config
-                .spawn
-                .spawn(table_loads::report_forever(self.config.clone(), Arc::clone(&catalog), counters).boxed());
-            let followed = Arc::clone(&catalog);
-            self.config.spawn.spawn(async move { followed.follow().await }.boxed());
-            let updated = Arc::clone(&catalog);
-            self.config.spawn.spawn(async move { updated.apply_changes().await }.boxed());
-            self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
-            self.config
-                .spawn
-                .spawn(async move { watched.watch(|| backends.terminate_advisory_holders()).await }.boxed());
+            self.spawn_maintenance_tasks(&catalog);
+            self.spawn_catalog_tasks(&catalog);
             Ok(())
         })
     }
@@ -739,6 +723,7 @@ impl kv::GatewayService for Gateway {
                 GatewayResponse { jobs, ..GatewayResponse::default() }
             }
             Some(Body::Usage(_)) => GatewayResponse { usage: self.usage(), ..GatewayResponse::default() },
+            Some(Body::ListTasks(_)) => GatewayResponse { tasks: self.standing_tasks(), ..GatewayResponse::default() },
             Some(Body::Poke(_)) => {
                 self.notify_channels.wake_delivery();
                 GatewayResponse::default()

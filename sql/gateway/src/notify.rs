@@ -21,7 +21,7 @@ use std::{
 use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, future::select};
-use kv::{CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
+use kv::{CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, ScanOptions, Supervise, Txn};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -130,7 +130,7 @@ impl Channels {
         if self.last_delivered.borrow().is_none() {
             self.last_delivered.send_replace(Some(newest));
             let this = Arc::clone(self);
-            self.config.spawn.spawn(async move { this.deliver_while_listened().await }.boxed());
+            self.config.spawn.spawn_restartable("notifications", move || Arc::clone(&this).deliver_while_listened());
         }
         Ok(())
     }
@@ -194,7 +194,7 @@ impl Channels {
     }
 
     /// Delivers new notifications as long as any session listens.
-    async fn deliver_while_listened(&self) {
+    async fn deliver_while_listened(self: Arc<Self>) {
         loop {
             select(std::pin::pin!(self.delivery_signal.notified()), self.config.clock.sleep(ASK_EVERY)).await;
 

@@ -13,8 +13,8 @@ use gateway::{
     Gateway,
     cancel::CancelToken,
     config::Startup,
+    launcher::{LaunchPlan, Launcher, run_launcher},
     liveness::LivenessRule,
-    supervisor::{LaunchPlan, Launcher, supervise},
     thread,
 };
 use replication::subscription::{
@@ -25,6 +25,9 @@ use replication::subscription::{
 use session::{ApplyRole, Session, SqlNode};
 
 use super::worker::{Worker, apply_role};
+
+/// The name of the service's standing task.
+pub const TASK_NAME: &str = "subscriptions";
 
 /// How often a node looks for subscriptions whose worker has ended. A change of the catalog is noticed at once.
 const POLL: Duration = Duration::from_millis(500);
@@ -68,10 +71,10 @@ struct RunningWorker {
 /// node is cut off, it runs none.
 pub fn run(node: Arc<SqlNode>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
     let gateway = Arc::clone(node.gateway());
-    supervise(gateway, Box::new(SubscriptionLauncher { node, workers: BTreeMap::new() }), stop)
+    run_launcher(gateway, Box::new(SubscriptionLauncher { node, workers: BTreeMap::new() }), stop)
 }
 
-/// Workers are tasks of their own, and not jobs of the supervisor, because a terminated worker must still release its
+/// Workers are tasks of their own, and not jobs of a launch plan, because a terminated worker must still release its
 /// origin.
 struct SubscriptionLauncher {
     node: Arc<SqlNode>,
@@ -81,7 +84,7 @@ struct SubscriptionLauncher {
 
 impl Launcher for SubscriptionLauncher {
     fn name(&self) -> &'static str {
-        "subscriptions"
+        TASK_NAME
     }
 
     fn catalog_delay(&self) -> Duration {
@@ -114,8 +117,10 @@ impl Launcher for SubscriptionLauncher {
             LaunchPlan::repeat_after(POLL)
         })
     }
+}
 
-    fn stop(&mut self) {
+impl Drop for SubscriptionLauncher {
+    fn drop(&mut self) {
         self.terminate_all_except(&[]);
     }
 }
@@ -195,6 +200,7 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &EnabledSubscription) -> Sql
         thread::drive(types.run(worker.run(origin, former).boxed())).await;
         drop(end);
     };
-    gateway.config().spawn.spawn(running.boxed());
+    let spawn = &gateway.config().spawn;
+    spawn.spawn(kv::supervisor::contain_panic(spawn.supervisor(), TASK_NAME, running.boxed()).map(drop).boxed());
     Ok(Some(RunningWorker { subscription: assignment.clone(), cancel, exit_receiver: ended }))
 }

@@ -33,7 +33,7 @@ mod watchdog;
 mod worker;
 mod write;
 
-pub use launcher::run;
+pub use launcher::{TASK_NAME, run};
 
 /// The text that `pg_stat_activity` and the views of locks show for a worker.
 const LABEL: &str = "applying the changes of a subscription";

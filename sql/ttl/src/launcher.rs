@@ -6,12 +6,15 @@ use catalog::{CatalogSnapshot, Database, RelationId, error::SqlResult, summary::
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{
     Gateway,
-    supervisor::{JobHandle, JobState, LaunchPlan, Launcher, supervise},
+    launcher::{JobHandle, JobState, LaunchPlan, Launcher, run_launcher},
 };
 use kv::{Instant, JobKind};
 use session::SqlNode;
 
 use crate::{job, policy::TtlPolicy};
+
+/// The name of the service's standing task.
+pub const TASK_NAME: &str = "row-level TTL";
 
 /// How often a node looks for jobs that are due. It also bounds how often a series of DDL makes it search the catalog.
 const TICK: Duration = Duration::from_millis(500);
@@ -47,7 +50,7 @@ pub fn run(node: Arc<SqlNode>, stop: BoxFuture<'static, ()>) -> BoxFuture<'stati
         schedules: BTreeMap::new(),
         jobs: BTreeMap::new(),
     };
-    supervise(gateway, Box::new(launcher), stop)
+    run_launcher(gateway, Box::new(launcher), stop)
 }
 
 struct TtlLauncher {
@@ -63,7 +66,7 @@ struct TtlLauncher {
 
 impl Launcher for TtlLauncher {
     fn name(&self) -> &'static str {
-        "row-level TTL"
+        TASK_NAME
     }
 
     fn catalog_delay(&self) -> Duration {

@@ -27,4 +27,4 @@ mod launcher;
 mod policy;
 mod search_path;
 
-pub use launcher::run;
+pub use launcher::{TASK_NAME, run};

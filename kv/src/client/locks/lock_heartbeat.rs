@@ -8,14 +8,16 @@ use std::{
     },
 };
 
-use futures::FutureExt;
 use parking_lot::Mutex;
 use proto::{
     StoreId, Timestamp,
     wire::{RowLocksAction, RowLocksRequest},
 };
 
-use crate::client::{Client, txn};
+use crate::{
+    Supervise,
+    client::{Client, txn},
+};
 
 /// Maximum number of transactions in one keep-alive message.
 const MAX_TXNS_PER_HEARTBEAT: usize = 10_000;
@@ -40,17 +42,20 @@ impl Client {
         let inner = std::sync::Arc::downgrade(&self.inner);
         let clock = self.inner.clock.clone();
         let pause = self.inner.config.lock_ttl / 3;
-        let heartbeats = async move {
-            loop {
-                clock.sleep(pause).await;
-                let Some(inner) = inner.upgrade() else { return };
-                let client = Client { inner, round_trips: None };
-                if !client.send_lock_heartbeats() {
-                    return;
+        self.inner.spawner.spawn_restartable("row lock heartbeats", move || {
+            let inner = inner.clone();
+            let clock = clock.clone();
+            async move {
+                loop {
+                    clock.sleep(pause).await;
+                    let Some(inner) = inner.upgrade() else { return };
+                    let client = Client { inner, round_trips: None };
+                    if !client.send_lock_heartbeats() {
+                        return;
+                    }
                 }
             }
-        };
-        self.inner.spawner.spawn(heartbeats.boxed());
+        });
     }
 
     /// Stops the keep-alives for a transaction that no longer has row locks.

@@ -113,13 +113,15 @@ impl Workers {
         })
     }
 
-    /// Makes this node a worker of `cluster`. Call it once. The returned future frees the memory of finished tasks, and
-    /// must run from then on.
-    pub fn join(self: &Arc<Self>, cluster: Cluster) -> impl Future<Output = ()> + use<> {
+    /// Makes this node a worker of `cluster`. Call it once.
+    pub fn join(&self, cluster: Cluster) {
+        self.view.get_or_init(|| Arc::new(ClusterView::new(cluster)));
+    }
+
+    /// Returns the future that frees the memory of finished tasks. It must run while this node is a worker.
+    pub fn clean_up(self: &Arc<Self>, clock: Arc<dyn kv::Clock>) -> impl Future<Output = ()> + use<> {
         let workers = Arc::downgrade(self);
         let query_ends = Arc::clone(&self.query_ends);
-        let clock = Arc::clone(&cluster.clock);
-        self.view.get_or_init(|| Arc::new(ClusterView::new(cluster)));
 
         async move {
             loop {

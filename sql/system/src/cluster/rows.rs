@@ -89,6 +89,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::Standby => add_standby_row(&mut rows, client).await?,
         View::Dropped => super::dropped::add_dropped_rows(&mut rows, client, catalog).await?,
         View::Usage => super::usage::add_usage_rows(&mut rows, client, catalog).await?,
+        View::Tasks => super::tasks::add_task_rows(&mut rows, client, catalog).await?,
         View::Jobs => super::jobs::add_job_rows(&mut rows, client, catalog).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {

@@ -11,6 +11,8 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
+
 use crate::session::node::SqlNode;
 
 /// How often the task looks for a catalog change, and evicts what it has dropped.
@@ -27,15 +29,16 @@ impl SqlNode {
         self.planner.cache_bytes()
     }
 
-    /// Returns the task that evicts idle databases, and unused cache entries after catalog changes. It ends when the node is dropped.
-    pub fn evict_after_changes(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
-        let node: Weak<Self> = Arc::downgrade(self);
-        let clock = Arc::clone(&self.gateway.config().clock);
-        let mut version = self.gateway.known_catalog().version;
-        // The number of polls for which evictions go on.
-        let mut polls_left = 0;
+    /// Evicts idle databases, and unused cache entries after catalog changes, until the node is dropped.
+    pub fn evict_after_changes(node: Weak<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Some(gateway) = node.upgrade().map(|node| Arc::clone(&node.gateway)) else { return };
+            let clock = Arc::clone(&gateway.config().clock);
+            let mut version = gateway.known_catalog().version;
+            drop(gateway);
 
-        async move {
+            // The number of polls for which evictions go on.
+            let mut polls_left = 0;
             for poll in (0..POLLS_BETWEEN_EVICTION_PASSES).cycle() {
                 clock.sleep(CATALOG_POLL_INTERVAL).await;
                 let Some(node) = node.upgrade() else { return };
@@ -55,7 +58,7 @@ impl SqlNode {
                     }
                 }
             }
-        }
+        })
     }
 
     /// Evicts the cache entries of dropped tables, and of dropped or unloaded databases. Entries that hold others go first.

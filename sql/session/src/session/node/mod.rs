@@ -7,8 +7,9 @@ pub(super) mod local;
 use std::sync::{Arc, Weak};
 
 use catalog::{error::SqlResult, store::prepared::PreparedRecord};
-use futures::{FutureExt, future::BoxFuture};
+use futures::future::BoxFuture;
 use gateway::{Gateway, garbage::SWEEP_PAUSE};
+use kv::Supervise;
 use replication::subscription::Connector;
 
 use crate::plan::StatementPlanner;
@@ -47,10 +48,14 @@ impl SqlNode {
         Box::pin(async move {
             self.gateway.start().await?;
 
-            let config = self.gateway.config();
-            let catalog = self.gateway.leased_catalog()?;
-            config.spawn.spawn(replication::slots::maintenance::run(config.clone(), Arc::clone(catalog)).boxed());
-            config.spawn.spawn_bulk(maintenance_loop(Arc::downgrade(self)).boxed());
+            let spawn = &self.gateway.config().spawn;
+            let config = self.gateway.config().clone();
+            let catalog = Arc::clone(self.gateway.leased_catalog()?);
+            let maintain_slots = move || replication::slots::maintenance::run(config.clone(), Arc::clone(&catalog));
+            spawn.spawn_restartable("replication slots", maintain_slots);
+
+            let node = Arc::downgrade(self);
+            spawn.spawn_restartable_bulk("SQL maintenance", move || maintenance_loop(node.clone()));
             Ok(())
         })
     }

@@ -4,13 +4,15 @@
 //!   round of the launcher ─► wait for a catalog change, the end of a job, or the round's pause ─► next round
 //! ```
 //!
-//! A [`Launcher`] decides what to start, and claims that work against other nodes. The supervisor runs the jobs, also
-//! during a round, so that they renew their leases while the launcher waits for the cluster. A panic ends only the job
-//! or the round in which it happens.
+//! A [`Launcher`] decides what to start, and claims that work against other nodes. The loop runs the jobs, also during
+//! a round, so that they renew their leases while the launcher waits for the cluster.
+//!
+//! Each service is a restartable task of [`kv::supervisor`]. A job's panic ends only that job. A round's panic drops
+//! the launcher with all its jobs, as the end of the process would, and the service begins with a new one.
 //!
 //! A standby has no rounds until its promotion, because its source does this work.
 
-use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use catalog::LeasedCatalog;
 use futures::{
@@ -19,24 +21,19 @@ use futures::{
     future::{self, BoxFuture},
     stream::FuturesUnordered,
 };
-use kv::Clock;
+use kv::supervisor::contain_panic;
 
-use crate::Gateway;
-
-/// The pause after a round has panicked.
-const PANIC_PAUSE: Duration = Duration::from_secs(1);
+use crate::{Gateway, config::GatewayConfig};
 
 /// Starts one node's share of the work of a background service.
 pub trait Launcher: Send {
-    /// The service's name, for the log.
+    /// The name of the service's standing task.
     fn name(&self) -> &'static str;
     /// How long after a change of the catalog the next round begins at the latest. A series of DDL causes at most one
     /// round in this time.
     fn catalog_delay(&self) -> Duration;
     /// Runs one round. The future is dropped if the service stops meanwhile.
     fn launch(&mut self) -> BoxFuture<'_, LaunchPlan>;
-    /// Ends the work that the launcher has started other than by [`LaunchPlan::start`]. No round follows.
-    fn stop(&mut self) {}
 }
 
 /// The result of a round: the jobs to start, and when the next round is due.
@@ -77,7 +74,7 @@ pub enum JobState<T> {
     Running,
     /// The job has returned this result.
     Finished(T),
-    /// The job has panicked, or the round that was to start it has.
+    /// The job has panicked.
     Panicked,
 }
 
@@ -93,7 +90,7 @@ impl<T> JobHandle<T> {
 }
 
 /// Runs the rounds and jobs of `launcher` until `stop` completes. Returns at once if the gateway has not started.
-pub fn supervise(
+pub fn run_launcher(
     gateway: Arc<Gateway>,
     mut launcher: Box<dyn Launcher>,
     stop: BoxFuture<'static, ()>,
@@ -103,14 +100,14 @@ pub fn supervise(
         tokio::select! {
             biased;
             () = stop => {}
-            () = run_rounds(&mut *launcher, catalog, &*gateway.config().clock) => {}
+            () = run_rounds(&mut *launcher, catalog, gateway.config()) => {}
         }
-        launcher.stop();
     })
 }
 
 /// Never returns. Dropping the future drops the jobs.
-async fn run_rounds(launcher: &mut dyn Launcher, catalog: &LeasedCatalog, clock: &dyn Clock) {
+async fn run_rounds(launcher: &mut dyn Launcher, catalog: &LeasedCatalog, config: &GatewayConfig) {
+    let clock = &*config.clock;
     let service = launcher.name();
     let catalog_delay = launcher.catalog_delay();
     let mut jobs = FuturesUnordered::<BoxFuture<'static, ()>>::new();
@@ -123,21 +120,17 @@ async fn run_rounds(launcher: &mut dyn Launcher, catalog: &LeasedCatalog, clock:
             continue;
         }
 
-        let mut launching = AssertUnwindSafe(launcher.launch()).catch_unwind();
-        let outcome = loop {
+        let mut launching = launcher.launch();
+        let LaunchPlan { jobs: new_jobs, pause } = loop {
             tokio::select! {
                 biased;
                 Some(()) = jobs.next() => {}
-                outcome = &mut launching => break outcome.ok(),
+                plan = &mut launching => break plan,
             }
         };
 
-        let LaunchPlan { jobs: new_jobs, pause } = outcome.unwrap_or_else(|| {
-            tracing::error!(service, "the launcher of a background service panicked");
-            LaunchPlan::repeat_after(PANIC_PAUSE)
-        });
         for job in new_jobs {
-            jobs.push(run_job(service, job).boxed());
+            jobs.push(contain_panic(config.spawn.supervisor(), service, job).map(drop).boxed());
         }
 
         let timer = match pause {
@@ -154,11 +147,5 @@ async fn run_rounds(launcher: &mut dyn Launcher, catalog: &LeasedCatalog, clock:
             () = timer => {}
             () = catalog_change => {}
         }
-    }
-}
-
-async fn run_job(service: &'static str, job: BoxFuture<'static, ()>) {
-    if AssertUnwindSafe(job).catch_unwind().await.is_err() {
-        tracing::error!(service, "a job of a background service panicked");
     }
 }
