@@ -132,7 +132,15 @@ async fn get_readiness(State(server): State<Arc<Server>>) -> impl IntoResponse {
     let body = body + &server.node.try_pd_client().map(|pd| clock_notes(&pd)).unwrap_or_default();
     let read_error = server.storage.damage.read_errors().recent();
     let body = body + &read_error.map(|reason| format!("the disk fails reads: {reason}\n")).unwrap_or_default();
+    let body = body + &task_notes(&server.tasks);
     server.readiness().map(|()| body).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))
+}
+
+/// Returns a line for each failing task. The node stays ready, because the cause may be the same on all nodes. The
+/// reason is left out: it may contain data, and the probes need no login.
+fn task_notes(tasks: &Tasks) -> String {
+    let failing = tasks.standing().statuses().into_iter().filter(|task| task.is_failing());
+    failing.map(|task| format!("the task \"{}\" is failing: see flaredb.tasks\n", task.name)).collect()
 }
 
 /// Returns a line for each problem with the clocks. None of them keeps a node from serving.
