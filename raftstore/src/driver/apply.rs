@@ -100,8 +100,11 @@ impl ApplyDriver {
         let (result_sender, results) = mpsc::channel();
 
         let thread_context = context.clone();
-        let run = move || thread_context.run_apply_thread(&task_receiver, &result_sender);
-        let thread = std::thread::Builder::new().name("store-apply".into()).spawn(run)?;
+        let run = move || {
+            thread_context.run_apply_thread(&task_receiver, &result_sender);
+            Ok(())
+        };
+        let thread = drivers.tasks.spawn_vital_thread("store-apply", drivers.failed.clone(), run)?;
         Ok(ApplyDriver {
             shared_apply_context: context,
             router: ApplyRouter::new(config),

@@ -1,7 +1,6 @@
 //! The thread for slow background work: syncing the state engine, purging the log, polling the disk, repairs.
 
 use std::{
-    panic::AssertUnwindSafe,
     sync::{
         Arc,
         mpsc::{self, RecvTimeoutError, SyncSender},
@@ -11,7 +10,7 @@ use std::{
 };
 
 use proto::wire::DiskRoom;
-use tracing::{debug, error};
+use tracing::debug;
 
 use super::{Drivers, monitor::EngineWork};
 use crate::{DEFAULT_DISK_RESERVE, Event, StoreHandle, TIGHT_DISK_MARGIN, engine::Engine};
@@ -146,16 +145,7 @@ impl MaintenanceThread {
             }
         };
 
-        let thread = std::thread::Builder::new().name("store-upkeep".into()).spawn(move || {
-            let result = std::panic::catch_unwind(AssertUnwindSafe(run));
-            let reason = match result {
-                Ok(Ok(())) => return,
-                Ok(Err(reason)) => reason,
-                Err(panic) => super::panic_message(&*panic),
-            };
-            error!(reason, "the store stops");
-            failed(reason);
-        })?;
+        let thread = drivers.tasks.spawn_vital_thread("store-upkeep", failed, run)?;
         Ok(MaintenanceThread { engine_sync_trigger: Some(EngineSyncTrigger(sender)), thread: Some(thread) })
     }
 

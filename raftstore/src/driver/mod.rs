@@ -25,7 +25,10 @@ mod apply;
 mod hasher;
 mod maintenance;
 mod monitor;
+#[cfg(feature = "planted-bugs")]
+mod planted_panics;
 mod snapshots;
+pub mod tasks;
 mod time_slice;
 
 use std::{
@@ -41,7 +44,6 @@ use std::{
 
 use parking_lot::Mutex;
 use proto::wire::RaftMessage;
-use tracing::error;
 
 use crate::{
     Event, Instant, MonotonicClock, StoreCore, StoreHandle, Transport,
@@ -100,6 +102,8 @@ pub struct Drivers {
     /// Called, from any thread, when the store cannot continue: a log write or sync failed, or a record is corrupt. The
     /// process must then exit at once, because acknowledged writes may not be on disk.
     pub failed: Arc<dyn Fn(String) + Send + Sync>,
+    /// Starts and supervises the threads.
+    pub tasks: Arc<tasks::TaskRegistry>,
 }
 
 /// A running store. Dropping it stops its threads.
@@ -120,10 +124,8 @@ impl RunningStore {
         let monitor = monitor::MonitorThread::start(&drivers, handle.clone(), work.clone())?;
         let maintenance = maintenance::MaintenanceThread::start(&drivers, handle.clone(), work.clone())?;
         let snapshots = snapshots::SnapshotWorkers::start(&drivers, handle.clone())?;
-        let hasher = hasher::ConsistencyHashWorker::start(handle.clone())?;
+        let hasher = hasher::ConsistencyHashWorker::start(&drivers, handle.clone())?;
 
-        let failed = drivers.failed.clone();
-        let store = handle.store().0;
         let store_loop = StoreLoop {
             apply_driver: apply::ApplyDriver::start(&drivers, core.config(), handle.clone(), hasher.queue(), work)?,
             core,
@@ -143,13 +145,10 @@ impl RunningStore {
         let shared = Arc::new(Mutex::new(Some(store_loop)));
         let thread_shared = shared.clone();
         let is_stopping = stopping.clone();
-        let thread = std::thread::Builder::new().name("store-loop".into()).spawn(move || {
+        let mut held_loop = None;
+        let thread = drivers.tasks.spawn_vital_thread("store-loop", drivers.failed, move || {
             set_time_slice(SHORT_TIME_SLICE_NS);
-            let mut held_loop = None;
-            if let Err(reason) = catch_panic(|| run_store_loop(&thread_shared, &mut held_loop, &is_stopping)) {
-                error!(store, reason, "the store stops");
-                failed(reason);
-            }
+            run_store_loop(&thread_shared, &mut held_loop, &is_stopping)
         })?;
 
         // A worker handles its event itself if the store loop sleeps. Otherwise, or if work remains, it wakes the loop.
@@ -207,7 +206,7 @@ impl Drop for ThreadJoinGuard {
 }
 
 /// Extracts the message from a panic's payload.
-pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
+pub fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     text.or_else(|| panic.downcast_ref::<&str>().map(|s| s.to_string())).unwrap_or_else(|| "a panic".into())
 }

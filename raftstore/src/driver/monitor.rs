@@ -11,9 +11,9 @@ use std::{
     time::Duration,
 };
 
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
-use super::{Drivers, ThreadJoinGuard, catch_panic};
+use super::{Drivers, ThreadJoinGuard};
 use crate::{
     Event, Instant, MonotonicClock, StoreHandle,
     debt::{Backlog, BacklogRater, LARGE_WRITES_STOP_DEBT, Rating},
@@ -67,15 +67,10 @@ pub(super) struct MonitorThread {
 impl MonitorThread {
     pub(super) fn start(drivers: &Drivers, handle: StoreHandle, work: Arc<EngineWork>) -> std::io::Result<Self> {
         let monitor = Monitor { engine: drivers.engine.clone(), clock: drivers.clock.clone(), handle, work };
-        let failed = drivers.failed.clone();
         let (stop_sender, stop_receiver) = mpsc::channel();
 
-        let thread = std::thread::Builder::new().name("store-monitor".into()).spawn(move || {
-            if let Err(reason) = catch_panic(|| monitor.run(&stop_receiver)) {
-                error!(reason, "the store stops");
-                failed(reason);
-            }
-        })?;
+        let run = move || monitor.run(&stop_receiver);
+        let thread = drivers.tasks.spawn_vital_thread("store-monitor", drivers.failed.clone(), run)?;
         Ok(MonitorThread { _stop_sender: stop_sender, _thread: ThreadJoinGuard(Some(thread)) })
     }
 }
