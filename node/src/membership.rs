@@ -227,12 +227,12 @@ impl Membership {
 
         let mut last_message = String::new();
         let mut rounds = 0;
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = kv::Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         loop {
             let answers = self.probe_all(rpc, clock, Vec::new()).await;
             let reason = match self.decide(&answers)? {
                 NextAction::Again => {
-                    pause = FIRST_PAUSE;
+                    backoff.reset();
                     continue;
                 }
                 NextAction::Done(founded) => return Ok(founded),
@@ -249,8 +249,7 @@ impl Membership {
                 last_message = reason;
             }
 
-            clock.sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            clock.sleep(backoff.next_pause()).await;
         }
     }
 

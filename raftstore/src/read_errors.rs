@@ -7,10 +7,10 @@ use std::{io, time::Duration};
 
 use parking_lot::Mutex;
 
-/// The pause after the first failed attempt. It doubles up to [`MAX_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-/// The longest pause between two attempts.
-const MAX_PAUSE: Duration = Duration::from_secs(4);
+use crate::Backoff;
+
+/// The pauses between the attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 /// The sum of the pauses from which on an error is lasting.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// For how many calls of [`ReadErrors::tick`] an error is recent.
@@ -45,19 +45,15 @@ pub struct ReadRetry {
 impl ReadRetry {
     /// Counts a failed attempt, and returns the pause before the next one.
     pub fn fail(&mut self) -> Duration {
-        let pause = pause_after(self.failures);
+        let pause = BACKOFF.pause_after(self.failures);
         self.failures = self.failures.saturating_add(1);
         pause
     }
 
     /// Returns whether the attempts have failed for so long that the file counts as damaged.
     pub fn is_lasting(self) -> bool {
-        (0..self.failures).map(pause_after).sum::<Duration>() >= PATIENCE
+        (0..self.failures).map(|failures| BACKOFF.pause_after(failures)).sum::<Duration>() >= PATIENCE
     }
-}
-
-fn pause_after(earlier_failures: u32) -> Duration {
-    FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(earlier_failures)).min(MAX_PAUSE)
 }
 
 #[derive(Debug, Default)]

@@ -31,8 +31,7 @@ impl Jitter {
 /// The retry state of one operation: its next pause and its request timeout.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
-    next_pause: Duration,
-    max_pause: Duration,
+    pauses: raftstore::Backoff,
     unanswered_attempts: u32,
 }
 
@@ -57,11 +56,13 @@ pub(crate) fn write_timeout(keys: usize, usual: Duration) -> Duration {
 
 impl Backoff {
     /// Backoff while searching for a leader. An election takes about a second, so pauses grow to a tenth of that.
-    pub(crate) const ROUTING: Backoff =
-        Backoff { next_pause: Duration::from_millis(2), max_pause: Duration::from_millis(100), unanswered_attempts: 0 };
+    pub(crate) const ROUTING: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
     /// Backoff while waiting for another transaction's lock. Most locks are gone within the time of one commit.
-    pub(crate) const LOCK: Backoff =
-        Backoff { next_pause: Duration::from_millis(1), max_pause: Duration::from_millis(40), unanswered_attempts: 0 };
+    pub(crate) const LOCK: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(40));
+
+    const fn new(first_pause: Duration, max_pause: Duration) -> Self {
+        Backoff { pauses: raftstore::Backoff::new(first_pause, max_pause), unanswered_attempts: 0 }
+    }
 
     /// Returns the timeout of the next attempt.
     pub(crate) fn attempt_timeout(&self) -> Duration {
@@ -80,14 +81,11 @@ impl Backoff {
 
     /// Returns the pause before the next attempt, and doubles the following pause up to the maximum.
     pub(crate) fn next_pause(&mut self, jitter: &Jitter) -> Duration {
-        let pause = self.next_pause;
-        self.next_pause = (pause * 2).min(self.max_pause);
-        jitter.randomize_pause(pause)
+        jitter.randomize_pause(self.pauses.next_pause())
     }
 
     /// Returns the pause before retry number `count`, which starts at 1.
     pub(crate) fn pause_before_retry(self, count: u32, jitter: &Jitter) -> Duration {
-        let doublings = count.saturating_sub(1).min(16);
-        jitter.randomize_pause(self.next_pause.saturating_mul(1 << doublings).min(self.max_pause))
+        jitter.randomize_pause(self.pauses.pause_after(count.saturating_sub(1)))
     }
 }

@@ -102,7 +102,7 @@ impl Admission {
     /// Introduces this process to all peers, and asks again while one that answers has not decided.
     async fn ask_until_decided(self: &Arc<Self>) -> Option<Rejection> {
         let mut addresses = self.peer_addresses();
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = kv::Backoff::new(FIRST_PAUSE, CHECK_INTERVAL);
         let mut has_logged = false;
         loop {
             let round = self.announce(addresses).await;
@@ -110,13 +110,13 @@ impl Admission {
                 return round.rejection;
             }
 
+            let pause = backoff.next_pause();
             if pause == CHECK_INTERVAL && !has_logged {
                 tracing::info!(reasons = ?round.pending_reasons, "the node waits for its peers to admit it");
                 has_logged = true;
             }
             addresses = round.pending_reasons.into_keys().collect();
             self.drivers.clock.sleep(pause).await;
-            pause = (pause * 2).min(CHECK_INTERVAL);
         }
     }
 

@@ -372,7 +372,7 @@ impl PdClient {
                 _ => Duration::ZERO,
             };
 
-            let mut pause = FIRST_PAUSE;
+            let mut backoff = kv::Backoff::new(FIRST_PAUSE, MAX_PAUSE);
             loop {
                 let limit = (ATTEMPT + poll_time).min(deadline.since(clock.now()));
                 let header = RequestHeader {
@@ -391,11 +391,11 @@ impl PdClient {
                     Err(reason) => reason,
                 };
 
+                let pause = backoff.next_pause();
                 if deadline.since(clock.now()) <= pause {
                     return Err(PdError::Unavailable(reason));
                 }
                 clock.sleep(pause).await;
-                pause = (pause * 2).min(MAX_PAUSE);
             }
         })
     }

@@ -292,7 +292,7 @@ impl Heartbeat {
         let mut health = self.health_state();
         let mut measured_at = None;
         let mut quick_rounds = 0;
-        let mut retry_pause = FIRST_RETRY;
+        let mut backoff = kv::Backoff::new(FIRST_RETRY, RETRY);
 
         loop {
             summary = ReplicaSummary::refresh(&self.store, summary);
@@ -326,8 +326,7 @@ impl Heartbeat {
                 };
                 self.log_error_change(&mut last_error, refusal_text);
                 let Ok(mut answer) = answer else {
-                    self.clock.sleep(retry_pause).await;
-                    retry_pause = (retry_pause * 2).min(RETRY);
+                    self.clock.sleep(backoff.next_pause()).await;
                     continue;
                 };
 

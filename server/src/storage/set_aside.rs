@@ -51,10 +51,9 @@ pub async fn sound_predecessor(server: &Server) -> Restart {
     let is_unregistered = || matches!(server.node.identity(), Ok(None));
     let options = rocks_options(server);
 
-    let mut pause = FIRST_CHECK_PAUSE;
+    let mut backoff = kv::Backoff::new(FIRST_CHECK_PAUSE, MAX_CHECK_PAUSE);
     while !matches!(server.node.identity(), Ok(Some(_))) {
-        SystemClock.sleep(pause).await;
-        pause = (pause * 2).min(MAX_CHECK_PAUSE);
+        SystemClock.sleep(backoff.next_pause()).await;
 
         // A failed read may hide the store for a while, so its absence does not end the loop.
         let Some(store) = server.storage.data_dir.store_to_check_again() else { continue };

@@ -21,11 +21,10 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 /// Asks PD to split regions at `keys`, and waits until the splits are done. Fails with 55000 if PD keeps refusing.
 pub async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> {
     let mut failure = String::new();
-    let mut pause = LOOK_AFTER;
+    let mut backoff = kv::Backoff::new(LOOK_AFTER, ATTEMPT_PAUSE);
     for _ in 0..ATTEMPTS {
         if !failure.is_empty() {
-            config.clock.sleep(pause).await;
-            pause = ATTEMPT_PAUSE.min(pause * 2);
+            config.clock.sleep(backoff.next_pause()).await;
             failure.clear();
         }
 
@@ -54,12 +53,11 @@ pub async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> 
 
 /// Waits for a PD operator (here, a region split) to end. Returns the reason if it failed.
 async fn await_operator(config: &GatewayConfig, id: u64) -> SqlResult<Option<String>> {
-    let mut pause = LOOK_AFTER;
+    let mut backoff = kv::Backoff::new(LOOK_AFTER, LOOK_AGAIN);
     loop {
         match config.pd.operator(id).await? {
             Some(status) if status.state() == OperatorState::Running => {
-                config.clock.sleep(pause).await;
-                pause = LOOK_AGAIN.min(pause * 2);
+                config.clock.sleep(backoff.next_pause()).await;
             }
             Some(status) if status.state() == OperatorState::Done => return Ok(None),
             Some(status) => return Ok(Some(status.outcome)),

@@ -138,7 +138,7 @@ impl Gateway {
         let key = record::queue_key(queue);
         let until = request.deadline(&**clock);
         let mut writers = PendingWriters::default();
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = kv::Backoff::new(FIRST_PAUSE, MAX_PAUSE);
 
         loop {
             // List the live gateways first, then ask them for their table locks. A gateway that starts in between need
@@ -171,10 +171,9 @@ impl Gateway {
                     None => std::future::pending().await,
                 }
             };
-            if let Either::Left((error, _)) = select(pin!(behind), clock.sleep(pause)).await {
+            if let Either::Left((error, _)) = select(pin!(behind), clock.sleep(backoff.next_pause())).await {
                 return Err(error.into());
             }
-            pause = (pause * 2).min(MAX_PAUSE);
         }
     }
 }

@@ -153,7 +153,7 @@ async fn wait_for_operator(
     started: raftstore::Instant,
     patience: WaitOptions,
 ) -> anyhow::Result<Option<OperatorStatus>> {
-    let mut pause = LOOK_FIRST_AFTER;
+    let mut backoff = kv::Backoff::new(LOOK_FIRST_AFTER, LOOK_AGAIN_AFTER);
     let progress = crate::progress::spinner(&format!("operator {id}"));
     loop {
         let request = OperatorsRequest { id, finished: true, region_id: 0 };
@@ -182,8 +182,7 @@ async fn wait_for_operator(
         }
 
         progress.set_message(status_text);
-        SystemClock.sleep(pause).await;
-        pause = LOOK_AGAIN_AFTER.min(pause * 2);
+        SystemClock.sleep(backoff.next_pause()).await;
     }
 }
 

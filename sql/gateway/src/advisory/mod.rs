@@ -303,7 +303,7 @@ impl SessionAdvisoryLocks {
         let me = self.own_holder(request.shared);
         let key = request.name.holders(self.namespace);
         let deadline = self.state.lock().lock_timeout.map(|limit| self.config.clock.now() + limit);
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = kv::Backoff::new(FIRST_PAUSE, MAX_PAUSE);
 
         loop {
             let txn = self.config.client.begin().await?;
@@ -321,8 +321,7 @@ impl SessionAdvisoryLocks {
                     return Err(kv::Error::LockTimeout.into());
                 }
 
-                self.config.clock.sleep(pause).await;
-                pause = (pause * 2).min(MAX_PAUSE);
+                self.config.clock.sleep(backoff.next_pause()).await;
                 continue;
             }
 
@@ -376,7 +375,7 @@ impl SessionAdvisoryLocks {
         let (shared, free): (Vec<Name>, Vec<Name>) =
             names.iter().partition(|name| self.state.lock().held_locks.holds(**name));
 
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = kv::Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         for attempt in 1.. {
             match self.try_remove_holder(names, &shared).await {
                 Ok(true) => break,
@@ -387,8 +386,7 @@ impl SessionAdvisoryLocks {
                 }
                 Err(error) => tracing::debug!(?names, %error, "advisory locks are not freed yet"),
             }
-            self.config.clock.sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            self.config.clock.sleep(backoff.next_pause()).await;
         }
 
         let helper_txn = self.state.lock().helper_txn.clone();

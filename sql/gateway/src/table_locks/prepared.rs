@@ -85,14 +85,13 @@ impl PreparedTransactions<'_> {
         until: Option<Instant>,
     ) -> SqlResult<()> {
         let mut holders = self.live(&|record: &PreparedRecord| record.table_locks.iter().any(matters)).await?;
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = kv::Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         while !holders.is_empty() {
             if until.is_some_and(|until| self.config.clock.now() >= until) {
                 return Err(kv::Error::LockTimeout.into());
             }
 
-            self.config.clock.sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            self.config.clock.sleep(backoff.next_pause()).await;
             let awaited = Vec::from_iter(holders.iter().map(|holder| holder.start_ts));
             holders = self.live(&|record: &PreparedRecord| awaited.contains(&record.start_ts)).await?;
         }

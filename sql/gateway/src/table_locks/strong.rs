@@ -188,7 +188,7 @@ impl TableLocks {
         request: &TableLockRequest,
         until: Option<Instant>,
     ) -> SqlResult<bool> {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = kv::Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         loop {
             let (txn, mut holders) = match early.take() {
                 Some(read) => read,
@@ -203,7 +203,7 @@ impl TableLocks {
                 if !request.wait {
                     return Ok(false);
                 }
-                self.back_off(&mut pause, until).await?;
+                self.back_off(&mut backoff, until).await?;
                 continue;
             }
 
@@ -216,12 +216,11 @@ impl TableLocks {
         }
     }
 
-    async fn back_off(&self, pause: &mut std::time::Duration, until: Option<Instant>) -> SqlResult<()> {
+    async fn back_off(&self, backoff: &mut kv::Backoff, until: Option<Instant>) -> SqlResult<()> {
         if until.is_some_and(|until| self.config.clock.now() >= until) {
             return Err(kv::Error::LockTimeout.into());
         }
-        self.config.clock.sleep(*pause).await;
-        *pause = (*pause * 2).min(MAX_PAUSE);
+        self.config.clock.sleep(backoff.next_pause()).await;
         Ok(())
     }
 
@@ -496,15 +495,14 @@ impl TableLocks {
     /// Releases or downgrades the session's lock on a table to the modes in `holder`. Updates the stored list of lock
     /// holders, retrying until that succeeds, and then notifies all nodes.
     async fn release_to_modes(self: &Arc<Self>, table: u32, holder: Holder) {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = kv::Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         loop {
             match self.try_update_holder(table, holder).await {
                 Ok(true) => break,
                 Ok(false) => {}
                 Err(error) => tracing::debug!(table, %error, "a table lock is not given back yet"),
             }
-            self.config.clock.sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            self.config.clock.sleep(backoff.next_pause()).await;
         }
 
         self.downgrade_barrier(table, holder);

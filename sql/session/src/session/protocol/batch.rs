@@ -7,7 +7,7 @@
 //!        └── 40001 ───┘
 //! ```
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc};
 
 use catalog::error::SqlResult;
 use futures::future::BoxFuture;
@@ -16,7 +16,7 @@ use syntax::Command;
 use super::simple::{SimpleQueryState, SimpleStatement};
 use crate::session::{
     ClientRequestInProgress, Session, Step,
-    query::run::{INITIAL_RETRY_BACKOFF, MAX_RETRY_BACKOFF, MAX_STATEMENT_RETRIES, run_interruptible},
+    query::run::{MAX_STATEMENT_RETRIES, RETRY_BACKOFF, run_interruptible},
     utility::ClassifiedStatement,
 };
 
@@ -36,7 +36,6 @@ pub struct Batch {
     buffered_row_count: usize,
     buffered_bytes: usize,
     retry_count: u32,
-    retry_backoff: Duration,
     retry_stage: BatchRetryStage,
 }
 
@@ -73,7 +72,6 @@ impl Batch {
             buffered_row_count: 0,
             buffered_bytes: 0,
             retry_count: 0,
-            retry_backoff: INITIAL_RETRY_BACKOFF,
             retry_stage: BatchRetryStage::Buffering,
         }))
     }
@@ -99,7 +97,6 @@ impl Batch {
         self.buffered_row_count = 0;
         self.buffered_bytes = 0;
         self.retry_count += 1;
-        self.retry_backoff = (self.retry_backoff * 2).min(MAX_RETRY_BACKOFF);
         self.current_attempt_queue =
             Some(Box::new(SimpleQueryState::from_statements(self.statements_for_retry.clone())));
     }
@@ -128,7 +125,7 @@ impl Batch {
                         session.roll_back_for_retry(&checkpoint);
 
                         let clock = Arc::clone(&session.gateway.config().clock);
-                        let pause = self.retry_backoff;
+                        let pause = RETRY_BACKOFF.pause_after(self.retry_count);
                         let backoff = run_interruptible(session, async {
                             clock.sleep(pause).await;
                             Ok(())

@@ -39,12 +39,10 @@ use crate::{
 
 /// Maximum retries of a single statement after conflicts, before the error goes to the client.
 pub(crate) const MAX_STATEMENT_RETRIES: u32 = 100;
-/// First pause before a retry; it doubles up to [`MAX_RETRY_BACKOFF`].
-pub(crate) const INITIAL_RETRY_BACKOFF: Duration = Duration::from_micros(500);
+/// The pauses before a statement is retried after a conflict.
+pub(crate) const RETRY_BACKOFF: kv::Backoff = kv::Backoff::new(Duration::from_micros(500), Duration::from_millis(50));
 /// Maximum retries after conflicts for multi-step DDL, such as CREATE TABLE AS, outside of a transaction block.
 const MAX_MULTI_STEP_DDL_RETRIES: u32 = 3;
-/// The longest pause before a statement is retried after a conflict.
-pub(crate) const MAX_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The number of rows after which a simple range scan moves from the async task to the session's dedicated thread.
 /// There, admission control limits its CPU use.
@@ -313,7 +311,7 @@ impl Session {
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
         let checkpoint = single.then(|| self.take_retry_checkpoint());
         let mut retries = 0;
-        let mut pause = INITIAL_RETRY_BACKOFF;
+        let mut backoff = RETRY_BACKOFF;
         loop {
             let error = match self.attempt_query_or_dml(portal, single, retries > 0, view.take()).await {
                 Ok(running) => return Ok(running),
@@ -343,12 +341,12 @@ impl Session {
 
             self.gateway.count_retry();
             let clock = Arc::clone(&self.gateway.config().clock);
+            let pause = backoff.next_pause();
             run_interruptible(self, async {
                 clock.sleep(pause).await;
                 Ok(())
             })
             .await?;
-            pause = (pause * 2).min(MAX_RETRY_BACKOFF);
         }
     }
 

@@ -99,7 +99,7 @@ impl TransactionAccess<'_> {
 
 /// Waits until all read-write SERIALIZABLE transactions in this database that began before the snapshot have ended.
 async fn wait_for_serializable_writers(gateway: &Gateway, backend: &Backend, txn: &Txn) -> SqlResult<()> {
-    let mut pause = INITIAL_SAFE_SNAPSHOT_POLL_INTERVAL;
+    let mut backoff = kv::Backoff::new(INITIAL_SAFE_SNAPSHOT_POLL_INTERVAL, MAX_SAFE_SNAPSHOT_POLL_INTERVAL);
     // `transaction` is the start timestamp of a session's open transaction, or 0 if it has none.
     let is_blocker = |session: &SessionStatus| {
         (1..txn.first_snapshot().0).contains(&session.transaction)
@@ -116,7 +116,6 @@ async fn wait_for_serializable_writers(gateway: &Gateway, backend: &Backend, txn
         }
 
         backend.set_safe_snapshot_blockers(blockers);
-        gateway.config().clock.sleep(pause).await;
-        pause = (2 * pause).min(MAX_SAFE_SNAPSHOT_POLL_INTERVAL);
+        gateway.config().clock.sleep(backoff.next_pause()).await;
     }
 }
