@@ -234,7 +234,6 @@ impl Gateway {
             if self.id.set(id).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
                 return Err(SqlError::internal("the gateway was started twice"));
             }
-            self.config.spawn.spawn(xids::remove_lapsed_forever(Arc::downgrade(self), self.config.clone()).boxed());
 
             self.spawn_maintenance_tasks(&catalog);
             self.spawn_catalog_tasks(&catalog);

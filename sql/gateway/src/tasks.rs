@@ -6,12 +6,17 @@ use catalog::LeasedCatalog;
 use kv::{Supervise, supervisor::TaskKind};
 use proto::wire::StandingTask;
 
-use crate::{Gateway, branches, past, table_loads, temporary};
+use crate::{Gateway, branches, past, table_loads, temporary, xids};
 
 impl Gateway {
     /// Starts the tasks that clean up, analyse and report. Each round of theirs starts from the stored state.
     pub(crate) fn spawn_maintenance_tasks(self: &Arc<Self>, catalog: &Arc<LeasedCatalog>) {
         let spawn = &self.config.spawn;
+
+        let gateway = Arc::downgrade(self);
+        let config = self.config.clone();
+        let remove_lapsed = move || xids::remove_lapsed_forever(gateway.clone(), config.clone());
+        spawn.spawn_restartable("transaction id issuers", remove_lapsed);
 
         let gateway = Arc::downgrade(self);
         let config = self.config.clone();
