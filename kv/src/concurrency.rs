@@ -302,13 +302,13 @@ impl MemoryLockGuard {
     /// Writes `commit_ts` into this write's in-memory locks, where readers see it. Returns the write's sequence number,
     /// which orders commits with equal timestamps.
     fn publish_commit_ts(&self, locks: &mut MemoryLockTable, commit_ts: Timestamp) -> u64 {
-        debug_assert!(commit_ts >= locks.min_allowed_commit_ts, "no commit changes what was validated or closed");
+        assert!(commit_ts >= locks.min_allowed_commit_ts, "no commit changes what was validated or closed");
 
         locks.chosen_commit_ts_count += 1;
         let sequence = locks.chosen_commit_ts_count;
         for key in &self.keys {
             let lock = locks.by_key.get_mut(key).expect("published keys stay until dropped");
-            debug_assert!(
+            assert!(
                 lock.commit_order_number == UNASSIGNED_COMMIT_SEQUENCE,
                 "a commit timestamp that readers may have seen is final"
             );

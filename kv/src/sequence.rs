@@ -255,7 +255,7 @@ impl SequenceAllocator {
 
     /// Records that `write` has committed.
     pub(crate) fn on_write_committed(&mut self, write: SequenceWrite, commit_ts: Timestamp) {
-        debug_assert!(
+        assert!(
             write.expected_commit_ts == self.stored_value_commit_ts,
             "no load or other write overlaps a write of the sequence"
         );

@@ -116,7 +116,7 @@ impl SafePoint {
 
     /// Returns the current safe points for a store, which may rely on them for [`GcRules::lease_ms`].
     pub fn grant(&mut self, store: StoreId, now_ms: u64) -> SafePointGrant {
-        debug_assert!(
+        assert!(
             self.grant.collect_below <= self.grant.refuse_below,
             "versions are collected only below what the stores refuse"
         );
@@ -159,19 +159,23 @@ impl SafePoint {
         let kept_ms = self.retention_ms.max(self.possible_retention_ms);
         let next = next.min(subtract_ms(at, kept_ms).max(self.purge_until));
         let next = next.min(service_safe_points::oldest(&self.services, at).unwrap_or(next));
-        debug_assert!(next <= at, "the safe point never passes PD's time");
+        assert!(next <= at, "the safe point never passes PD's time");
         (next > self.grant.refuse_below).then_some(next)
+    }
+
+    /// Panics unless `next` may be the next GC safe point. Call it before `next` is persisted.
+    pub fn assert_may_follow(&self, next: Timestamp) {
+        assert!(next > self.grant.refuse_below, "safe points only grow");
+        assert!(
+            self.grant.collect_below == self.grant.refuse_below,
+            "the previous safe point has passed all its phases"
+        );
     }
 
     /// Records that the new GC safe point `next` has been persisted, so that it may be sent to the stores.
     pub fn chosen(&mut self, next: Timestamp, now_ms: u64) {
-        debug_assert!(next > self.grant.refuse_below, "safe points only grow");
-        debug_assert!(
-            self.grant.collect_below == self.grant.refuse_below,
-            "the previous safe point has passed all its phases"
-        );
-
-        self.grant.refuse_below = self.grant.refuse_below.max(next);
+        self.assert_may_follow(next);
+        self.grant.refuse_below = next;
         self.chosen_ms = Some(now_ms);
     }
 

@@ -136,7 +136,7 @@ impl Tso {
 
     /// The last timestamp that may have been handed out.
     pub fn last(&self) -> Timestamp {
-        debug_assert!(
+        assert!(
             self.last_issued == 0 || self.last_issued >> LOGICAL_BITS < self.bound_ms,
             "every issued timestamp is below the durable bound"
         );

@@ -159,7 +159,7 @@ impl SafePointLease {
     /// Completes when no prewrite with a `start_ts` below `safe_point` is running. Call `raise_min_accepted_ts` first,
     /// so that no new one can start.
     pub(super) async fn wait_for_prewrites(&self, safe_point: Timestamp) {
-        debug_assert!(self.min_accepted_ts() >= safe_point, "new prewrites below the safe point are refused already");
+        assert!(self.min_accepted_ts() >= safe_point, "new prewrites below the safe point are refused already");
         loop {
             let mut prewrite_ended = std::pin::pin!(self.in_flight_prewrites.prewrite_ended.notified());
             // Register for the notification before the check, so that a write that ends in between is not missed.

@@ -131,6 +131,7 @@ impl Service {
 
         // The safe point is durable before any store hears of it, so that a new PD never goes back below it.
         if let Some(next) = next {
+            self.state.lock().safe_point.assert_may_follow(next);
             self.write(vec![(keys::safe_point(), Some(keys::encode_u64(next.0)))]).await?;
             tracing::debug!(safe_point = %next, "older snapshots are refused from now on");
             self.state.lock().safe_point.chosen(next, now.monotonic_ms);

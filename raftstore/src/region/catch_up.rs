@@ -229,7 +229,7 @@ impl Replica {
     /// Handles raft-rs's `Ready` for the installed snapshot: restarts the log after the snapshot and adopts its
     /// metadata.
     pub(super) fn reset_log_after_snapshot(&mut self, number: u64) {
-        debug_assert!(
+        assert!(
             self.applied_position.index == self.persist_and_apply_progress.last_index_sent_to_apply,
             "no apply task lands on top of a snapshot"
         );
@@ -255,10 +255,7 @@ impl Replica {
     /// snapshot installation, reports the snapshot to raft-rs as applied.
     pub(super) fn on_snapshot_persisted(&mut self, number: u64) {
         if let Some(position) = self.snapshots.on_persisted(number) {
-            debug_assert!(
-                position.index >= self.applied_position.index,
-                "a snapshot never takes the applied index back"
-            );
+            assert!(position.index >= self.applied_position.index, "a snapshot never takes the applied index back");
             self.applied_position = position;
             self.persist_and_apply_progress.last_index_sent_to_apply = position.index;
             self.raw_node.advance_apply_to(position.index.0);

@@ -67,7 +67,7 @@ impl Lease {
 
     /// Resets the lease at the start of a leadership term.
     pub(super) fn reset_for_term(&mut self, term: Term, now: Instant) {
-        debug_assert!(term > self.term, "a lease that was given up never returns in the same term");
+        assert!(term > self.term, "a lease that was given up never returns in the same term");
         *self = Lease { term, leader_since: now, ..Lease::new(self.duration) };
     }
 

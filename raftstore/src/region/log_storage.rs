@@ -159,7 +159,7 @@ impl LogStorage {
 
     /// Drops the entries up to `position`. The caller also truncates the log engine.
     pub(crate) fn truncate_prefix(&mut self, position: Position) {
-        debug_assert!(
+        assert!(
             self.truncated_position.index < position.index && position.index <= self.last_position.index,
             "a truncation ends inside the log"
         );

@@ -544,10 +544,7 @@ impl Replica {
             return;
         };
 
-        debug_assert!(
-            self.applied_position.index.0 + 1 >= entries[0].index,
-            "CommitMerge waits for all earlier entries"
-        );
+        assert!(self.applied_position.index.0 + 1 >= entries[0].index, "CommitMerge waits for all earlier entries");
         let rest = entries.split_off(1);
         out.queue_apply(&self.region, entries);
 

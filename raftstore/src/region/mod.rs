@@ -574,7 +574,7 @@ impl Replica {
             self.applied_position,
         );
 
-        debug_assert!(
+        assert!(
             position.index <= self.persist_and_apply_progress.last_index_sent_to_apply,
             "only entries handed to the applier are applied"
         );
@@ -725,10 +725,7 @@ impl Replica {
 
     /// Handles one raft-rs `Ready`: queues its log write and its committed entries, and sends or holds its messages.
     fn handle_ready(&mut self, now: Instant, out: &mut Outbox) {
-        debug_assert!(
-            !self.snapshots.is_install_task_running(),
-            "nothing is sent or written during a snapshot installation"
-        );
+        assert!(!self.snapshots.is_install_task_running(), "nothing is sent or written during a snapshot installation");
         let mut ready = self.raw_node.ready();
         let number = ready.number();
         for state in ready.take_read_states() {
@@ -765,12 +762,12 @@ impl Replica {
 
         let committed = ready.take_committed_entries();
         if let Some(last) = committed.last() {
-            debug_assert!(
+            assert!(
                 last.index > self.persist_and_apply_progress.last_index_sent_to_apply.0,
                 "entries go to the applier in order"
             );
-            debug_assert!(last.index <= self.raw_node.raft.raft_log.committed, "only committed entries are applied");
-            debug_assert!(last.index <= self.raw_node.raft.raft_log.persisted, "only entries on disk are applied");
+            assert!(last.index <= self.raw_node.raft.raft_log.committed, "only committed entries are applied");
+            assert!(last.index <= self.raw_node.raft.raft_log.persisted, "only entries on disk are applied");
             self.persist_and_apply_progress.last_index_sent_to_apply = LogIndex(last.index);
         }
         // A CommitMerge entry, and all after it, must wait until the merge's source has caught up on this store.
@@ -787,7 +784,7 @@ impl Replica {
             self.persist_and_apply_progress.last_ready_awaiting_log_write = number;
             out.defer_messages_until_persisted(self.region.id, number, promises);
         } else {
-            debug_assert!(
+            assert!(
                 self.persist_and_apply_progress.last_vote_change_ready
                     <= self.persist_and_apply_progress.persisted_ready_number,
                 "a promise leaves only after the term and the vote are on disk"
@@ -809,7 +806,7 @@ impl Replica {
         }
 
         let entries = ready.take_entries();
-        debug_assert!(entries.is_empty() || ready.must_sync(), "new entries are synced");
+        assert!(entries.is_empty() || ready.must_sync(), "new entries are synced");
         self.log_truncation.on_appended(&entries);
         let storage = self.raw_node.mut_store();
         // raft-rs must be able to read the entries before `advance_append_async`, although they are not written yet.
@@ -819,7 +816,7 @@ impl Replica {
         if let Some(hard_state) = ready.hs() {
             let previous = storage.hard_state();
             if (hard_state.term, hard_state.vote) != (previous.term, previous.vote) {
-                debug_assert!(ready.must_sync(), "a new term or vote is synced");
+                assert!(ready.must_sync(), "a new term or vote is synced");
                 self.persist_and_apply_progress.last_vote_change_ready = ready.number();
             }
             storage.set_hard_state(hard_state.clone());
@@ -904,8 +901,8 @@ impl Replica {
         let planted_end = self.config.has_planted_bug(Planted::TruncateUnsynced).then_some(self.applied_position.index);
         let last = self.raw_node.store().last_position().index;
         let Some(index) = self.log_truncation.index_to_truncate_now(last, planted_end) else { return };
-        debug_assert!(index <= self.applied_position.index, "only applied entries are truncated");
-        debug_assert!(
+        assert!(index <= self.applied_position.index, "only applied entries are truncated");
+        assert!(
             planted_end.is_some() || !self.log_truncation.needs_engine_sync(index),
             "the state engine holds the truncated entries durably"
         );

@@ -269,7 +269,7 @@ impl ReplicaSnapshots {
 
     /// Records that raft-rs has accepted a snapshot, whose files are in `folder`.
     pub(super) fn on_incoming_snapshot_accepted(&mut self, meta: SnapshotMeta, folder: String) {
-        debug_assert!(self.incoming.is_none(), "a replica installs one snapshot at a time");
+        assert!(self.incoming.is_none(), "a replica installs one snapshot at a time");
         self.incoming = Some(IncomingSnapshotState::Accepted(meta, folder, Vec::new()));
     }
 

@@ -258,7 +258,7 @@ impl CopyIn {
 
     /// Decides whether COPY FROM writes files, runs or the write buffer. Called before any row is stored.
     async fn choose_sink(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
-        debug_assert_eq!(self.row_count, 0, "the sink is chosen before any row is stored");
+        assert_eq!(self.row_count, 0, "the sink is chosen before any row is stored");
 
         let has_many =
             self.unstored_rows.len() >= staging::MIN_BULK_LOAD_ROWS || self.input_bytes_since_flush > BATCH_BYTES;

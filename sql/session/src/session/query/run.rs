@@ -321,7 +321,7 @@ impl Session {
             // After a speculative read from a follower, the error may be spurious. That retry needs no pause.
             let is_stale = std::mem::take(&mut self.transaction.is_speculative) && is_possible_stale_read_error(&error);
             let is_outcome_unknown = error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN;
-            debug_assert!(!is_stale || !is_outcome_unknown, "a statement that may have committed never runs again");
+            assert!(!is_stale || !is_outcome_unknown, "a statement that may have committed never runs again");
             let may_retry = self.transaction.may_retry(&error)
                 || (is_outcome_unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
             match &checkpoint {
