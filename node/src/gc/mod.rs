@@ -237,7 +237,9 @@ impl OldVersions {
         let safe_point = bounds.safe_point;
         let target = Target { region: region.id, epoch: region.epoch, term: Some(replica.view.term) };
         let last_sweep = self.last_sweeps.lock().get(&region.id).copied();
-        debug_assert!(last_sweep.is_none_or(|sweep| sweep.safe_point <= safe_point), "a store's safe point only grows");
+        if last_sweep.is_some_and(|sweep| sweep.safe_point > safe_point) {
+            return Err(format!("the store's safe point has gone back to {safe_point}"));
+        }
         let mut plan = if last_sweep.is_some_and(|sweep| sweep.needs_complete_sweep(region.id, safe_point)) {
             SweepPlan::complete(region.range.clone())
         } else {

@@ -125,7 +125,7 @@ impl PendingProposals {
 
     /// Records that the entry was appended to the leader's log at `position`.
     pub(super) fn on_proposed(&mut self, batch: ProposalBatch, position: Position) {
-        debug_assert!(
+        assert!(
             self.in_flight.back().is_none_or(|last| last.log_position.index < position.index),
             "entries are proposed in index order"
         );
@@ -209,7 +209,7 @@ impl PendingProposals {
         if self.in_flight.front().is_some_and(|entry| entry.log_position.index == index) {
             decided_entries.extend(self.in_flight.pop_front());
         }
-        debug_assert!(
+        assert!(
             self.in_flight.front().is_none_or(|entry| entry.log_position.index > index),
             "entries are applied in order, and none is skipped"
         );

@@ -385,7 +385,7 @@ impl Committer {
             return;
         }
 
-        debug_assert!(self.is_fully_prewritten(), "no mutation is lost when a request is split");
+        assert!(self.is_fully_prewritten(), "no mutation is lost when a request is split");
 
         // All keys are locked, which already commits an async commit.
         if request.protocol == Protocol::Async && !self.fell_back_to_2pc {
@@ -439,7 +439,7 @@ impl Committer {
         match event {
             Event::Start => effects.push(Effect::TakeTimestamp),
             Event::Timestamp(Ok(commit_ts)) => {
-                debug_assert!(self.is_fully_prewritten(), "the primary is committed only after all keys are locked");
+                assert!(self.is_fully_prewritten(), "the primary is committed only after all keys are locked");
 
                 // Only the primary's run decides the outcome. The others are committed in the background.
                 let primary_run = self.prewritten_ranges.iter().position(|run| run.start == 0);
@@ -561,11 +561,11 @@ impl Committer {
 
     /// Emits the first prewrite of `run`, under a new id.
     fn prewrite(&mut self, run: MutationRange, protocol: Protocol, may_have_executed: bool, effects: &mut Vec<Effect>) {
-        debug_assert!(
+        assert!(
             protocol != Protocol::OnePc || run.len() == self.mutations.len(),
             "a 1PC has all keys of its transaction"
         );
-        debug_assert!(
+        assert!(
             protocol != Protocol::Async || !self.has_reads_to_validate || self.reads_validated_ts.is_some(),
             "the reads are validated before the locks that decide an async commit"
         );
@@ -597,7 +597,7 @@ impl Committer {
     /// Finishes the commit successfully, and emits the effect that commits the remaining locks in the background. For
     /// an async commit, these include the keys whose prewrite response has not arrived.
     fn finish_committed(&mut self, commit_ts: Timestamp, effects: &mut Vec<Effect>) {
-        debug_assert!(
+        assert!(
             !matches!(self.phase, CommitPhase::Validating { .. } | CommitPhase::Timestamp),
             "the secondaries are committed only after the decision"
         );
@@ -632,7 +632,7 @@ impl Committer {
 
     /// Finishes a transaction that can no longer commit, and rolls back the keys that may be locked.
     fn abort(&mut self, error: Error, effects: &mut Vec<Effect>) {
-        debug_assert!(
+        assert!(
             !self.is_one_pc_response_lost || matches!(self.phase, CommitPhase::CheckingPrimary { .. }),
             "a 1PC without a response counts as failed only once its primary is rolled back"
         );

@@ -527,7 +527,7 @@ impl CommitDriver {
         // versions of the locked rows.
         let min_commit_ts =
             if validated.is_some() { self.params.reads.locked_rows_max_commit_ts } else { self.params.commit_ts_floor };
-        debug_assert!(
+        assert!(
             protocol == Protocol::TwoPc
                 || self.params.locks_to_verify.is_empty()
                 || self.params.lock_lease_end.is_some(),
@@ -629,7 +629,7 @@ impl CommitDriver {
             return Ok(Event::Split(id, self.split_into_batches(run, deadline).await?));
         }
 
-        debug_assert!(run.start == 0, "the request that decides the commit has the primary");
+        assert!(run.start == 0, "the request that decides the commit has the primary");
         let body = Body::Commit(self.commit_request(&run, commit_ts));
         let attempt = self.params.client.send_once(&route, body, timeout, deadline).await;
         let reply = match self.reply_or_retry_event(id, attempt)? {
