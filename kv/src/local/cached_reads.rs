@@ -57,3 +57,15 @@ async fn special_and_collected_timestamps_need_a_request() {
     grant_safe_point_lease(&local, txn.start_ts().next());
     assert_eq!((txn.get_cached(&[KEY_C]), scanned_keys(&txn)), (None, None));
 }
+
+#[tokio::test]
+async fn a_pause_of_the_machine_ends_the_lease_on_the_safe_point() {
+    let local = start_cached_store().await;
+    let reader = local.client.begin().await.unwrap();
+    local.pd.set_safe_point(local.client.timestamp().await.unwrap());
+    assert_eq!(reader.get(&KEY_A).await, Ok(Some(KEY_A)), "the store trusts its lease");
+
+    local.pd.clock.note_pause();
+    let outcome = reader.get(&KEY_B).await;
+    assert!(matches!(outcome, Err(crate::Error::SnapshotTooOld { .. })), "{outcome:?}");
+}

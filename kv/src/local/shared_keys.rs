@@ -105,6 +105,25 @@ async fn a_child_commits_without_a_check_while_its_lease_is_unexpired() {
     }
 }
 
+/// Each lease here is young by the monotonic clock, which has hidden a pause before the commit or during its prewrite.
+#[tokio::test]
+async fn a_pause_of_the_machine_ends_a_lock_lease() {
+    for is_during_prewrite in [false, true] {
+        let (local, client, rpc) = start_store(PlantedSlot::default()).await;
+        let child = add_children(&client, 1).await;
+        lose_lock(&child).await;
+        *rpc.prewrite_delay.lock() = LOCK_LEASE_DURATION / 2;
+
+        let mut committing = Box::pin(commit(&child, CommitTsFloor::StartTs));
+        if is_during_prewrite {
+            assert!(futures::poll!(&mut committing).is_pending());
+        }
+        local.clock.sleep(LOCK_LEASE_DURATION / 10).await;
+        local.pd.clock.note_pause();
+        assert_eq!(committing.await, Err(Error::Conflict { key: PARENT_KEY }), "{is_during_prewrite}");
+    }
+}
+
 /// The read of "f" is validated by the child's one-phase commit, and that of "y" before it.
 #[tokio::test]
 async fn a_serializable_child_needs_a_check_only_if_its_prewrite_comes_after_the_lease() {

@@ -11,7 +11,8 @@
 //!
 //! So the next owner of the row takes a later timestamp than the commit, and sees it. A leader that knows when the
 //! leases of its predecessors end needs no full grace period: after a split, or when the old leader tells it in a
-//! transfer. Leases rely on the rate of monotonic clocks, as leader leases do, and on no wall clock.
+//! transfer. Leases rely on the rate of monotonic clocks, as leader leases do. A pause that such a clock may have
+//! hidden (`raftstore::clock`), at the client or at the store of the prewrite, ends them.
 //!
 //! Grace periods and handovers also cover read leases (`caches/read_leases.rs`).
 
@@ -124,7 +125,11 @@ impl SharedServiceState {
     /// Returns this store's monotonic time, or `None` while its process has no id.
     pub(super) fn monotonic_store_time(&self) -> Option<StoreTime> {
         let process_id = self.concurrency.newest_read_tracker().process_id_and_read_count()?.life;
-        Some(StoreTime { process_id, micros: self.clock.now().0.as_micros() as u64 })
+        let time = self.clock.lease_time();
+        // Each pause changes the id, because times that a client derives from an earlier reading are too late by its
+        // length.
+        let process_id = process_id.wrapping_add(time.resumed_at.0.as_nanos() as u64);
+        Some(StoreTime { process_id, micros: time.now.0.as_micros() as u64 })
     }
 }
 

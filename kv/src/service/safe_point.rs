@@ -37,9 +37,13 @@ pub(super) struct SafePointLease {
     clock: Arc<dyn Clock>,
     min_accepted_ts: AtomicU64,
     gc_safe_point: AtomicU64,
+    /// When the lease on the safe point was requested, in nanoseconds of the monotonic clock.
+    lease_start_nanos: AtomicU64,
     /// The end of the lease on the safe point, in nanoseconds of the monotonic clock. Until then, PD lets no version
     /// that is visible at `min_accepted_ts` be garbage-collected.
     lease_end_nanos: AtomicU64,
+    /// Held while the lease's start and end are written.
+    lease_update_mutex: Mutex<()>,
     /// Held while the lease is renewed at PD, so that concurrent callers share one request.
     renewal_mutex: tokio::sync::Mutex<()>,
     in_flight_prewrites: Arc<InFlightPrewrites>,
@@ -61,7 +65,9 @@ impl SafePointLease {
             clock,
             min_accepted_ts: AtomicU64::default(),
             gc_safe_point: AtomicU64::default(),
+            lease_start_nanos: AtomicU64::default(),
             lease_end_nanos: AtomicU64::default(),
+            lease_update_mutex: Mutex::default(),
             renewal_mutex: tokio::sync::Mutex::default(),
             in_flight_prewrites: Arc::default(),
             claimed_loads: Arc::default(),
@@ -84,9 +90,16 @@ impl SafePointLease {
         // Store the safe point before the lease, so that a thread that sees the lease also sees its safe point.
         self.min_accepted_ts.fetch_max(grant.refuse_below, Ordering::SeqCst);
         self.gc_safe_point.fetch_max(grant.collect_below, Ordering::SeqCst);
+
+        // The newest request decides. The end is stored first, so that no start revives an end from before a pause.
         let length = Duration::from_millis(grant.lease_ms);
         let until = requested_at + (length - length / LEASE_DRIFT_DIVISOR);
-        self.lease_end_nanos.fetch_max(until.0.as_nanos() as u64, Ordering::SeqCst);
+        let start_nanos = requested_at.0.as_nanos() as u64;
+        let _update_guard = self.lease_update_mutex.lock();
+        if start_nanos >= self.lease_start_nanos.load(Ordering::SeqCst) {
+            self.lease_end_nanos.store(until.0.as_nanos() as u64, Ordering::SeqCst);
+            self.lease_start_nanos.store(start_nanos, Ordering::SeqCst);
+        }
     }
 
     /// Makes the store refuse timestamps below `to`, a GC safe point that PD has stored durably.
@@ -129,22 +142,26 @@ impl SafePointLease {
     }
 
     fn is_valid(&self) -> bool {
-        (self.clock.now().0.as_nanos() as u64) < self.lease_end_nanos.load(Ordering::SeqCst)
+        let load = |nanos: &AtomicU64| Instant(Duration::from_nanos(nanos.load(Ordering::SeqCst)));
+        self.clock.lease_time().is_within(load(&self.lease_start_nanos), load(&self.lease_end_nanos))
     }
 
     /// Fetches the GC safe point and a new lease on it from PD. Fails if the lease has expired by the time it arrives.
     async fn renew(&self) -> Result<(), PdError> {
         let _renewal_guard = self.renewal_mutex.lock().await;
         // Another caller may have renewed the lease while this one waited.
-        if self.is_valid() {
-            return Ok(());
-        }
+        while !self.is_valid() {
+            let requested_at = self.clock.now();
+            let grant = self.pd.safe_point().await?;
+            self.record_grant(requested_at, &grant);
 
-        let requested_at = self.clock.now();
-        let grant = self.pd.safe_point().await?;
-        self.record_grant(requested_at, &grant);
-        if !self.is_valid() {
-            return Err(PdError::Unavailable("its answer about the safe point came too late".into()));
+            // A step of the wall clock during the request is no failure of PD, which is asked again.
+            if self.is_valid() {
+                break;
+            }
+            if self.clock.lease_time().is_unpaused_since(requested_at) {
+                return Err(PdError::Unavailable("its answer about the safe point came too late".into()));
+            }
         }
         Ok(())
     }

@@ -9,7 +9,8 @@
 //! check-quorum), so no other leader can be elected or commit before the lease ends. The lease counts from when the
 //! heartbeat was *sent*. The leader puts that time into the heartbeat's context, and the response echoes it.
 //!
-//! There are three restrictions:
+//! There are four restrictions:
+//! - Readers do not use a lease from before a pause that the monotonic clock may have hidden ([`crate::clock`]).
 //! - A leader has no lease until it has applied an entry of its own term.
 //! - After it sends TimeoutNow, it has none for the rest of the term, because voters do not wait in a leader transfer.
 //! - The lease is not renewed while a split is committed but not applied here. Other stores may already have created

@@ -14,7 +14,10 @@ use proto::{
 use raftstore::Instant;
 
 use super::held_locks::LockToVerify;
-use crate::{Client, Error, row_locks::MAX_DRIFT_PERCENT};
+use crate::{
+    Client, Error,
+    row_locks::{LOCK_LEASE_DURATION, MAX_DRIFT_PERCENT},
+};
 
 /// A commit with more unwritten row locks than this uses no leases, because it might have to check all of them twice.
 const MAX_LEASED_LOCKS: usize = 256;
@@ -49,7 +52,15 @@ impl Client {
     pub(crate) fn oldest_lock_lease_start(&self, locks: &[LockToVerify], max_age: Duration) -> Option<Instant> {
         // `None` is the least value, so one lock without a lease gives no start.
         let start = locks.iter().map(|lock| lock.lease_start.filter(|_| lock.is_leasable)).min()??;
-        (self.inner.clock.now().since(start) < max_age).then_some(start)
+        self.inner.clock.lease_time().is_within(start, start + max_age).then_some(start)
+    }
+
+    /// Returns the time on the clock of `store` that stands for `end`, the end of lock leases on this node's clock.
+    /// Returns `None` without a reading of that clock, or if this node may have been paused during the leases.
+    pub(crate) fn lock_lease_end_at_store(&self, store: StoreId, end: Instant) -> Option<StoreTime> {
+        // The pause is looked for last, because a reading from after it would put the end too late.
+        let store_end = self.inner.store_reports.clock_readings.lock().min_store_time_at(store, end)?;
+        self.inner.clock.lease_time().is_unpaused_since(end.earlier_by(LOCK_LEASE_DURATION)).then_some(store_end)
     }
 
     /// Returns those leaders of the sorted `mutations` whose clocks have no recent reading.

@@ -106,7 +106,7 @@ impl Client {
             // The lease must still hold after the read, because the leader may accept a write as soon as it has ended.
             if let Some((end, read_index)) = lease.filter(|(end, _)| !wants_lease && start < *end)
                 && let Some(value) = self.inner.rpc.get_under_lease(&target, read_index, key)
-                && clock.now() < end
+                && clock.lease_time().is_within(end.earlier_by(READ_LEASE_DURATION), end)
             {
                 // The read counts towards the demand that keeps the lease renewed, as one that took no time.
                 leases.update_lease_state(scope, |entry| entry.count_read(start, start));

@@ -7,6 +7,9 @@
 //! The node converts the end to its own clock conservatively. It counts from the local time *before* it requested a
 //! timestamp from PD, and subtracts a margin for clock drift.
 //!
+//! After a pause that the local clock may have hidden, the lease is *in doubt*, and is not used. A new timestamp from PD
+//! converts its end anew. So a step of the wall clock costs that request, and only a real expiry ends transactions.
+//!
 //! The lease implicitly grants the weak lock modes on every table ([`crate::table_locks`]). If it expires before its
 //! renewal, other sessions may have locked tables in the meantime. The node then aborts its open transactions and
 //! reloads the table locks before it uses the next lease.
@@ -20,7 +23,7 @@ mod databases;
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
-use futures::future::{BoxFuture, select};
+use futures::future::{BoxFuture, Either, select};
 use kv::{Client, Clock, CommitBound, Instant, Pd, Txn};
 use parking_lot::Mutex;
 use proto::{
@@ -58,6 +61,8 @@ const LEASE_WAIT: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy)]
 struct Lease {
     end: Timestamp,
+    /// The local time from which `local_end` was counted.
+    local_start: Instant,
     local_end: Instant,
     renewed_at: Instant,
 }
@@ -76,6 +81,15 @@ struct ExpiredLeases {
 struct PdTime {
     requested_at: kv::Instant,
     timestamp: Timestamp,
+}
+
+impl PdTime {
+    /// Returns the local time at which a lease until `end` has not yet ended.
+    fn local_end(self, end: Timestamp) -> Instant {
+        // Cap the length, because PD's clock may have jumped forward between issuing the two timestamps.
+        let length = Duration::from_millis(end.physical_ms().saturating_sub(self.timestamp.physical_ms())).min(LONGEST);
+        self.requested_at + (length - length / DRIFT_DIVISOR)
+    }
 }
 
 /// The maximum age of a PD timestamp ([`PdTime`]) that a lease renewal may reuse to save a request to PD.
@@ -112,6 +126,7 @@ impl LeasedCatalog {
         let catalog = LeasedCatalog {
             lease: ArcSwap::from_pointee(Lease {
                 end: Timestamp::ZERO,
+                local_start: clock.now(),
                 local_end: clock.now(),
                 renewed_at: clock.now(),
             }),
@@ -315,7 +330,38 @@ impl LeasedCatalog {
     /// Returns true if the lease is valid right now, so that data read before the call may be returned to the client.
     #[inline]
     pub fn holds(&self) -> bool {
-        self.clock.now() < self.lease.load().local_end
+        let lease = self.lease.load();
+        self.clock.lease_time().is_within(lease.local_start, lease.local_end)
+    }
+    /// Returns true if the lease is known to have ended. One that is in doubt neither holds nor has expired.
+    #[inline]
+    pub fn has_expired(&self) -> bool {
+        self.clock.now() >= self.lease.load().local_end
+    }
+    /// Asks PD for the time while the lease is in doubt. On return it holds or has expired.
+    pub fn resolve_doubt(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                let lease = self.lease.load_full();
+                let time = self.clock.lease_time();
+                let time_left = lease.local_end.since(time.now);
+                if time_left.is_zero() || time.is_unpaused_since(lease.local_start) {
+                    return;
+                }
+
+                let request = pin!(self.fetch_pd_time());
+                match select(request, self.clock.sleep(time_left)).await {
+                    Either::Left((Ok(pd_time), _)) => {
+                        let local_end = pd_time.local_end(lease.end).min(lease.local_end);
+                        let converted = Lease { local_start: pd_time.requested_at, local_end, ..*lease };
+                        // A renewal may have replaced the lease meanwhile.
+                        self.lease.compare_and_swap(&lease, Arc::new(converted));
+                    }
+                    Either::Left((Err(_), _)) => self.clock.sleep(RETRY_PAUSE).await,
+                    Either::Right(_) => {}
+                }
+            }
+        })
     }
     /// The time since the last renewal.
     pub fn age(&self) -> Duration {
@@ -331,6 +377,7 @@ impl LeasedCatalog {
     pub async fn watch(&self, lost: impl Fn()) {
         let mut seen_lapses = self.lapses();
         loop {
+            self.resolve_doubt().await;
             let lease = **self.lease.load();
             let left = lease.local_end.since(self.clock.now());
             if left.is_zero() {
@@ -341,7 +388,8 @@ impl LeasedCatalog {
                 seen_lapses = self.lapses();
                 lost();
             }
-            self.clock.sleep(left.max(RETRY_PAUSE)).await;
+            // After a hidden pause the lease ends sooner than `left` says.
+            self.clock.sleep(left.clamp(RETRY_PAUSE, RENEW_WAIT)).await;
         }
     }
     fn record_expired_lease(&self, lease: Lease) {
@@ -360,8 +408,8 @@ impl LeasedCatalog {
             }
         }
     }
-    /// Fails with 40001 if the catalog lease has expired. Call it after a read: without a lease, the read may have used
-    /// an outdated schema.
+    /// Fails with 40001 if the catalog lease has expired or is in doubt. Call it after a read: without a lease, the read
+    /// may have used an outdated schema.
     pub fn check(&self) -> SqlResult<()> {
         if self.holds() { Ok(()) } else { Err(SqlError::serialization("The gateway's catalog lease ran out.")) }
     }
@@ -372,7 +420,11 @@ impl LeasedCatalog {
             if self.clock.now() >= deadline {
                 return Err(SqlError::unavailable("the gateway could not renew its catalog lease with PD"));
             }
-            self.clock.sleep(RETRY_PAUSE).await;
+            if self.has_expired() {
+                self.clock.sleep(RETRY_PAUSE).await;
+            } else {
+                self.resolve_doubt().await;
+            }
         }
         Ok(())
     }
@@ -455,19 +507,21 @@ impl LeasedCatalog {
     }
 
     async fn fetch_pd_time(&self) -> SqlResult<PdTime> {
-        Ok(PdTime { requested_at: self.clock.now(), timestamp: self.pd.timestamp().await? })
+        // A step of the wall clock is noticed before the request, so that it puts no new lease in doubt.
+        Ok(PdTime { requested_at: self.clock.lease_time().now, timestamp: self.pd.timestamp().await? })
     }
 
     /// Tells the placement driver (PD) that this node uses catalog version `acknowledged`, and takes a new lease. If
     /// `time` is recent, it is used instead of requesting a new timestamp.
     async fn renew(&self, acknowledged: u64, wait: Duration, time: Option<PdTime>) -> SqlResult<CatalogLeaseResponse> {
-        let PdTime { requested_at, timestamp: now } =
-            match time.filter(|time| self.clock.now().since(time.requested_at) < RECENT) {
-                Some(time) => time,
-                None => self.fetch_pd_time().await?,
-            };
+        let time = match time.filter(|time| self.clock.now().since(time.requested_at) < RECENT) {
+            Some(time) => time,
+            None => self.fetch_pd_time().await?,
+        };
         let response = self.pd.catalog_lease(self.gateway_id, acknowledged, wait).await?;
 
+        // The new lease continues the old one only if that has lasted until the response.
+        self.resolve_doubt().await;
         let old = **self.lease.load();
         let end = Timestamp(response.expires_at);
         if self.clock.now() >= old.local_end {
@@ -478,14 +532,14 @@ impl LeasedCatalog {
             }
         }
 
-        // Cap the lease's length, because PD's clock may have jumped forward between issuing the timestamps `now` and
-        // `end`.
-        let length = Duration::from_millis(end.physical_ms().saturating_sub(now.physical_ms())).min(LONGEST);
         self.lease.store(Arc::new(Lease {
             end,
-            local_end: requested_at + (length - length / DRIFT_DIVISOR),
+            local_start: time.requested_at,
+            local_end: time.local_end(end),
             renewed_at: self.clock.now(),
         }));
+        // A step of the wall clock during the request has put the new lease in doubt too.
+        self.resolve_doubt().await;
         Ok(response)
     }
 

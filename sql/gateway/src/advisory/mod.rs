@@ -154,7 +154,8 @@ impl SessionAdvisoryLocks {
     }
 
     fn has_lost_locks(&self, state: &State) -> bool {
-        let is_still_held = || state.lease_expirations == self.catalog.lapses() && self.catalog.holds();
+        // A lease in doubt loses nothing. Statements wait until the doubt is resolved, and then check again.
+        let is_still_held = || state.lease_expirations == self.catalog.lapses() && !self.catalog.has_expired();
         !state.held_locks.is_empty() && !is_still_held() && !self.injected_bug.has(Planted::KeepLostLocks)
     }
 

@@ -168,9 +168,10 @@ impl TableLocks {
         self.state.lock().held_locks.push((table, mode));
         acquire_guard.acquired = true;
 
+        self.catalog.resolve_doubt().await;
         // The lock is valid only if this gateway's catalog lease has not expired during the attempt. If the lease
         // expires later, `SchemaFence` aborts the transaction.
-        if self.catalog.lapses() == lapses && self.catalog.holds() {
+        if self.catalog.lapses() == lapses && !self.catalog.has_expired() {
             Ok(AttemptOutcome::Granted)
         } else {
             Err(SqlError::serialization("The gateway's catalog lease ran out."))

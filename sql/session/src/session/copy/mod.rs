@@ -609,7 +609,9 @@ impl Session {
             self.copy_in = None;
 
             if single {
-                self.transaction.check_schema_current(&self.catalog)?;
+                if self.transaction.check_schema_current(&self.catalog).is_err() {
+                    self.recheck_schema().await?;
+                }
                 self.commit().await?;
             }
             self.complete_copy_in(format!("COPY {count}"));

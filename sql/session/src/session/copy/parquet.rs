@@ -119,7 +119,9 @@ impl Session {
         outcome.map_err(|error| error.with_place(format!("COPY {}", copy_in.target.table.name)))?;
 
         if single {
-            self.transaction.check_schema_current(&self.catalog)?;
+            if self.transaction.check_schema_current(&self.catalog).is_err() {
+                self.recheck_schema().await?;
+            }
         }
         Ok(copy_in.row_count)
     }

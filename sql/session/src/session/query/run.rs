@@ -98,11 +98,20 @@ impl Session {
         self.backend.advisory.check()
     }
 
+    /// Repeats a failed `check_schema_current` once the catalog lease is not in doubt, so that a step of the wall clock
+    /// fails no statement.
+    pub(crate) async fn recheck_schema(&mut self) -> SqlResult<()> {
+        let resolution = self.catalog.resolve_doubt();
+        resolution.await;
+        self.transaction.check_schema_current(&self.catalog)
+    }
+
     /// Waits for the catalog lease, and then applies the audit settings and quotas that have changed while the node had
     /// none. Fails with 57P03 if the lease is not renewed.
     async fn await_current_settings(&mut self) -> SqlResult<()> {
         let lease = self.catalog.held();
-        let outcome = run_interruptible(self, lease).await;
+        // A lease that was in doubt at the statement's start may have turned out to be over.
+        let outcome = run_interruptible(self, lease).await.and_then(|()| self.backend.advisory.check());
         if outcome.is_err() {
             self.abort_after_error(false);
             return outcome;
@@ -361,8 +370,9 @@ impl Session {
     ) -> SqlResult<RunningStatement> {
         self.transaction.is_speculative = false;
         self.ensure_open_transaction()?;
-        // Without a valid lease the catalog may be outdated, so wait for its renewal.
-        if !self.catalog.holds() {
+        // Without a valid lease the catalog may be outdated, so wait for its renewal. Hidden pauses are looked for at
+        // the statement's start and after its reads.
+        if self.catalog.has_expired() {
             let lease = self.catalog.held();
             run_interruptible(self, lease).await?;
         }
@@ -420,7 +430,9 @@ impl Session {
         // past still need its types to be sent.
         let is_complete = single && !running.is_still_reading_tables() && plan.as_of.is_none();
         if is_complete && self.transaction.as_open_mut().is_some() {
-            self.transaction.check_schema_current(&self.catalog)?;
+            if self.transaction.check_schema_current(&self.catalog).is_err() {
+                self.recheck_schema().await?;
+            }
             self.commit().await?;
         }
         Ok(running)
@@ -656,7 +668,9 @@ impl Session {
         }
 
         // The row may reach the client only if its table's definition was still current after the read.
-        self.transaction.check_schema_current(&self.catalog)?;
+        if self.transaction.check_schema_current(&self.catalog).is_err() {
+            self.recheck_schema().await?;
+        }
         if self.settings.parsed.track_counts {
             self.transaction.cumulative.counters.of_database().add(Counter::Scans, key_plan.scanned(), 1);
         }
@@ -733,7 +747,9 @@ impl Session {
         };
 
         // The rows may reach the client only if their table's definition was still current after the read.
-        self.transaction.check_schema_current(&self.catalog)?;
+        if self.transaction.check_schema_current(&self.catalog).is_err() {
+            self.recheck_schema().await?;
+        }
         let shape = Arc::clone(&running.row_shape);
         let batches = &mut running.ready_batches;
         match page {

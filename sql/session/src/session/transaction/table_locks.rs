@@ -133,10 +133,17 @@ impl Transaction {
 
     /// Checks that the rows read so far are safe to send to the client: their tables' definitions have not changed, and
     /// this gateway's lease on the catalog has not expired.
+    ///
+    /// On the session's thread it waits while the lease is in doubt. Elsewhere it then fails, and the caller goes on
+    /// with `Session::recheck_schema`.
     pub(crate) fn check_schema_current(&self, catalog: &LeasedCatalog) -> SqlResult<()> {
         // The lease is read first. Otherwise a renewal between the two checks could revive an expired lease, after the
         // fence had passed without knowing of the schema changes that the renewal brings.
-        let lease = catalog.check();
+        let mut lease = catalog.check();
+        if lease.is_err() && thread::is_dedicated() {
+            thread::block_on(catalog.resolve_doubt())?;
+            lease = catalog.check();
+        }
         self.fence.check()?;
         lease
     }
