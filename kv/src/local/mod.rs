@@ -361,6 +361,16 @@ impl Rpc for LocalRpc {
 pub struct LocalClock {
     started_at: Mutex<Option<tokio::time::Instant>>,
     virtual_time: Option<tokio::sync::watch::Receiver<Instant>>,
+    #[cfg(test)]
+    resumed_at: Mutex<Instant>,
+}
+
+#[cfg(test)]
+impl LocalClock {
+    /// Acts as if the machine had just been paused, and the monotonic clock with it.
+    fn note_pause(&self) {
+        *self.resumed_at.lock() = self.now();
+    }
 }
 
 impl MonotonicClock for LocalClock {
@@ -371,6 +381,11 @@ impl MonotonicClock for LocalClock {
         let now = tokio::time::Instant::now();
         let started = *self.started_at.lock().get_or_insert(now);
         Instant(now.duration_since(started))
+    }
+
+    #[cfg(test)]
+    fn lease_time(&self) -> raftstore::clock::LeaseTime {
+        raftstore::clock::LeaseTime { now: self.now(), resumed_at: *self.resumed_at.lock() }
     }
 }
 

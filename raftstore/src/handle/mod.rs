@@ -127,7 +127,8 @@ impl StoreHandle {
 
     fn has_valid_lease(&self, view: &ReplicaView) -> bool {
         let Some(until) = view.lease_until else { return false };
-        self.shared.clock.now() < until || self.shared.config.has_planted_bug(Planted::ServeExpiredLease)
+        self.shared.clock.lease_time().is_within(until.earlier_by(self.shared.config.lease()), until)
+            || self.shared.config.has_planted_bug(Planted::ServeExpiredLease)
     }
 
     /// Returns whether this store holds the region's leader lease. Cheap; `false` does not prove that it is not the
@@ -279,7 +280,13 @@ impl StoreHandle {
     /// region is skipped unless this store holds its leader lease in the given epoch.
     ///
     /// The caller guarantees that all writes visible at `ts` are already applied, and that no more will be proposed.
-    pub fn resolve(&self, ts: Timestamp, regions: Vec<(RegionId, Epoch)>) {
+    pub fn resolve(&self, ts: Timestamp, mut regions: Vec<(RegionId, Epoch)>) {
+        // The store loop judges leases by the monotonic clock alone, by which one from before a pause may still hold.
+        let time = self.shared.clock.lease_time();
+        if !time.is_unpaused_since(time.now.earlier_by(self.shared.config.lease())) {
+            regions.retain(|&(region, epoch)| self.holds_lease(&Target { region, epoch, term: None }));
+        }
+
         // A stopping store leads nothing, so the error can be ignored.
         let _ = self.shared.inbox.push(Event::Resolve(ts, regions));
     }

@@ -8,7 +8,10 @@ use std::{
 
 use futures::{FutureExt, future::BoxFuture};
 use kv::supervisor::{Supervisor, TaskRegistry};
-use raftstore::{Instant, MonotonicClock};
+use raftstore::{
+    Instant, MonotonicClock,
+    clock::{LeaseTime, PauseDetector},
+};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -26,6 +29,13 @@ impl MonotonicClock for SystemClock {
         // The casts are safe: the kernel's seconds and nanoseconds are never negative, and the nanoseconds are below
         // 10^9.
         Instant(Duration::new(t.tv_sec as u64, t.tv_nsec as u32))
+    }
+
+    fn lease_time(&self) -> LeaseTime {
+        static PAUSES: PauseDetector = PauseDetector::new();
+        #[allow(clippy::disallowed_methods)] // The lint directs all other code to this implementation.
+        let wall = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        PAUSES.read(wall, || self.now())
     }
 }
 

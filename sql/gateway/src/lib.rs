@@ -293,7 +293,7 @@ impl Gateway {
     /// Fails with a fatal 57P03 if this node is cut off from the cluster: PD has not renewed its catalog lease for longer
     /// than an election takes. Replication then moves to another node, instead of waiting for timeouts here.
     pub fn check_connected(&self) -> SqlResult<()> {
-        if self.lease_age().is_some_and(|age| age <= CUT_OFF_AFTER) {
+        if self.catalog.get().is_some_and(|catalog| !catalog.has_expired() && catalog.age() <= CUT_OFF_AFTER) {
             Ok(())
         } else {
             Err(SqlError::unavailable("This node is cut off from the cluster.").fatal())

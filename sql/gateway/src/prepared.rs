@@ -154,6 +154,7 @@ impl PreparedTransactions<'_> {
         for (table, modes) in strong_locks(record) {
             locks.take_over(table, modes).await?;
         }
+        self.catalog.resolve_doubt().await;
         // The lease is read first, because a renewal counts the lapse before it installs the next lease.
         let lease = self.catalog.check();
         if self.catalog.lapses() != lapses {

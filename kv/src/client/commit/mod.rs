@@ -489,8 +489,7 @@ impl CommitDriver {
 
     /// Returns the end of the lock leases on the clock of `store`.
     fn lease_end_in_store_time(&self, store: proto::StoreId) -> Option<proto::wire::StoreTime> {
-        let end = self.params.lock_lease_end?;
-        self.params.client.inner.store_reports.clock_readings.lock().min_store_time_at(store, end)
+        self.params.client.lock_lease_end_at_store(store, self.params.lock_lease_end?)
     }
 
     /// Sends the mutations `run` once, to lock their keys or to commit them in one phase, and returns the event for the
