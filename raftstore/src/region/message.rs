@@ -171,6 +171,7 @@ fn check_message_invariants(message: &Message) -> Result<(), DropReason> {
     if message.term == 0 {
         return Err(DropReason("it has no term"));
     }
+    // With priorities, raft-rs may elect nobody although a majority is up.
     if message.priority != 0 || message.deprecated_priority != 0 {
         return Err(DropReason("elections have no priorities"));
     }
@@ -179,6 +180,8 @@ fn check_message_invariants(message: &Message) -> Result<(), DropReason> {
     }
 
     // The entries must have consecutive indexes, and terms that never fall and do not exceed the sender's.
+    // This guards commits: raft-rs would acknowledge entries that it lacks. A peer of release 0.2 can send such an
+    // append, because it lets raft-rs join appends.
     let mut previous_index = message.index;
     let mut previous_term = message.log_term;
     for entry in &message.entries {
@@ -314,6 +317,24 @@ mod tests {
         let mut message = append();
         message.term = u64::MAX;
         assert!(decode_raft_message(&envelope(message.write_to_bytes().unwrap())).is_err());
+    }
+
+    #[test]
+    fn entries_that_were_joined_to_a_later_empty_append_are_refused() {
+        let message = Message { index: 8, ..append() };
+        let outcome = decode_raft_message(&envelope(message.write_to_bytes().unwrap()));
+        assert_eq!(outcome, Err(DropReason("its entries do not follow each other")));
+    }
+
+    #[test]
+    fn votes_with_priorities_are_refused() {
+        let mut vote = Message { term: 7, ..Message::default() };
+        vote.set_msg_type(MessageType::MsgRequestVote);
+        assert_eq!(check_message_invariants(&vote), Ok(()));
+
+        for message in [Message { priority: 1, ..vote.clone() }, Message { deprecated_priority: 1, ..vote }] {
+            assert_eq!(check_message_invariants(&message), Err(DropReason("elections have no priorities")));
+        }
     }
 
     proptest! {

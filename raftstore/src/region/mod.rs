@@ -72,9 +72,10 @@ use crate::{
 pub(crate) use catch_up::check_snapshot_is_newer;
 pub use view::{ReplicaView, Role};
 
-/// The maximum bytes of entries in one append message, which is also what a lost message costs to resend.
+/// The maximum bytes of entries in one append message, which is also what a lost message costs to resend. A larger
+/// entry travels alone.
 const MAX_APPEND_BYTES: u64 = 256 << 10;
-/// The maximum append messages in flight to one peer. With `MAX_APPEND_BYTES`, that is 32 MiB.
+/// The maximum append messages in flight to one peer. That is 32 MiB, unless single entries are larger.
 const MAX_APPENDS_IN_FLIGHT: usize = 128;
 /// Bytes of committed entries handed to the applier at once, so that one region does not hold up the others.
 const MAX_APPLY_BATCH_BYTES: u64 = 4 << 20;
@@ -136,7 +137,9 @@ impl Replica {
             max_inflight_msgs: MAX_APPENDS_IN_FLIGHT,
             check_quorum: true,
             pre_vote: true,
-            batch_append: true,
+            // raft-rs would join appends beyond `max_size_per_msg`, and to an empty append whose index does not fit
+            // them. The proposals of one turn share an entry anyway, and its messages share a frame.
+            batch_append: false,
             // Send no separate message for a commit: followers learn of it with the next append or heartbeat. That is
             // soon enough, because followers serve no linearizable reads.
             skip_bcast_commit: true,
@@ -685,12 +688,7 @@ impl Replica {
         self.propose_queued_proposals(out);
         self.advance_membership_change(now, out);
         self.advance_leader_transfer(now, out);
-
-        // raft-rs drops a ReadIndex request until the leader has committed an entry of its own term.
-        if self.read_index_queue.has_queued_reads() && self.is_leader() && self.raw_node.raft.commit_to_current_term() {
-            let context = self.read_index_queue.start_read_index_request(self.config.election_ticks);
-            self.raw_node.read_index(context);
-        }
+        self.start_read_index_round(out);
 
         // Nothing may be sent, written or applied while a received snapshot is being installed.
         if self.defer_ready_for_snapshot_install(out) {
@@ -704,6 +702,26 @@ impl Replica {
         self.read_index_queue.on_applied(self.applied_position.index, &mut out.replies);
         self.truncate_log(out);
         self.request_snapshot_build(out);
+    }
+
+    /// Asks a quorum to confirm the leadership for the queued reads, once raft-rs can be trusted with the request.
+    fn start_read_index_round(&mut self, out: &mut Outbox) {
+        if !self.read_index_queue.has_queued_reads() || !self.is_leader() {
+            return;
+        }
+
+        // raft-rs takes a leader for the only voter if there is just one, and then asks nobody. If the leader has been
+        // demoted, that voter may have elected itself.
+        if self.peer.role == PeerRole::Learner {
+            let error = self.not_leader_error();
+            return self.read_index_queue.fail_all(&error, &mut out.replies);
+        }
+
+        // raft-rs drops a ReadIndex request until the leader has committed an entry of its own term.
+        if self.raw_node.raft.commit_to_current_term() {
+            let context = self.read_index_queue.start_read_index_request(self.config.election_ticks);
+            self.raw_node.read_index(context);
+        }
     }
 
     /// Passes all queued proposals to raft-rs, batched into log entries. Those it refuses fail with NotLeader.

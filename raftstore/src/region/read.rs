@@ -52,7 +52,9 @@ impl ReadIndexQueue {
     }
 
     /// Starts one ReadIndex request for all queued reads. Returns the request's id, encoded as the context for raft-rs.
-    /// Ids start over after a restart, but raft-rs ignores responses from an older term, so they cannot be confused.
+    ///
+    /// No id may repeat within a term, or a late response would confirm a later request. Ids start over only after a
+    /// restart, and raft-rs ignores responses from an older term.
     pub(super) fn start_read_index_request(&mut self, limit_ticks: u32) -> Vec<u8> {
         debug_assert!(self.has_queued_reads(), "a round starts only for waiting reads");
         self.last_batch_id += 1;
