@@ -432,14 +432,20 @@ impl StoreLoop {
 
 /// Splits the messages for one store into size-limited batches, because a peer that catches up gets very many at once.
 fn send_messages_in_batches(messages: Vec<RaftMessage>, mut send: impl FnMut(Vec<RaftMessage>)) {
+    if messages.len() == 1 {
+        return send(messages);
+    }
+
     let mut frame = Vec::with_capacity(messages.len());
     let mut bytes = 0;
     for message in messages {
-        if bytes > 0 && bytes + message.message.len() > TARGET_MESSAGE_BATCH_BYTES {
+        // The envelope counts too, because it may have a region's borders or many resolved timestamps.
+        let message_bytes = prost::Message::encoded_len(&message);
+        if bytes > 0 && bytes + message_bytes > TARGET_MESSAGE_BATCH_BYTES {
             send(std::mem::take(&mut frame));
             bytes = 0;
         }
-        bytes += message.message.len();
+        bytes += message_bytes;
         frame.push(message);
     }
     send(frame);
@@ -457,8 +463,17 @@ mod tests {
     fn big_batches_are_cut_and_nothing_is_lost() {
         let message = |bytes: usize| RaftMessage { message: vec![7; bytes].into(), ..RaftMessage::default() };
         let mut frames = Vec::new();
-        let sizes = [10, TARGET_MESSAGE_BATCH_BYTES + 1, 20, TARGET_MESSAGE_BATCH_BYTES - 20, 1];
+        let sizes = [10, TARGET_MESSAGE_BATCH_BYTES + 1, 20, TARGET_MESSAGE_BATCH_BYTES - 40, 20];
         send_messages_in_batches(sizes.map(message).to_vec(), |frame| frames.push(frame.len()));
         assert_eq!(frames, [1, 1, 2, 1]);
+    }
+
+    #[test]
+    fn envelopes_count_towards_a_batch() {
+        let range = proto::KeyRange::new(vec![1; 8 << 10], vec![2; 8 << 10]);
+        let vote = RaftMessage { range: Some((&range).into()), ..RaftMessage::default() };
+        let mut frames = Vec::new();
+        send_messages_in_batches(vec![vote; 300], |frame| frames.push(frame.len()));
+        assert_eq!(frames, [255, 45]);
     }
 }

@@ -4,6 +4,7 @@
 
 mod follower_read;
 mod marks;
+mod raft_traps;
 mod snapshots;
 
 use std::{
