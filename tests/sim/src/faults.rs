@@ -104,6 +104,8 @@ pub enum Fault {
     Absence,
     /// A node runs only a tenth of the time, in short bursts, as on an overloaded machine.
     Starvation,
+    /// Like `Pause`, but the node's monotonic clock stops too. The node stays cut off for a while after it resumes.
+    MachinePause,
 }
 
 /// The standard set of faults, which every kind of simulated cluster must tolerate.
@@ -304,6 +306,7 @@ impl Nemesis {
                 self.world.pause(node, duration);
                 self.wait(duration).await;
             }
+            Fault::MachinePause => self.pause_machine(node, duration).await,
             Fault::Starvation => self.pause_repeatedly(node, duration * 4).await,
             Fault::Exile => self.outlast_lease(node, EXILE_MIN..EXILE_MAX).await,
             Fault::LongExile => self.outlast_lease(node, EXILE_MAX..LONG_EXILE_MAX).await,
@@ -331,6 +334,13 @@ impl Nemesis {
             Fault::WrongClock => self.falsify_clocks(node..node + 1, duration).await,
             Fault::WrongClocks => self.falsify_clocks(0..self.target.nodes(), duration).await,
         }
+    }
+
+    async fn pause_machine(&mut self, node: NodeIndex, lasts: Duration) {
+        self.world.count("paused machines", 1);
+        self.world.pause_machine(node, lasts);
+        // The first message of a new leader would end the node's leases.
+        self.isolate(node, lasts + BLINK_MAX).await;
     }
 
     fn jump_clocks(&self, nodes: std::ops::Range<NodeIndex>, by_ms: i64) {

@@ -256,9 +256,12 @@ impl Kind {
     fn fault_plan(self) -> (Vec<Fault>, Duration) {
         match self {
             Kind::Stores => ([faults::USUAL, &[Fault::HeirDies]].concat(), TORMENT),
-            Kind::Register => ([faults::USUAL, faults::DEAD_DISKS, &[Fault::RebootAll]].concat(), TORMENT),
+            Kind::Register => {
+                ([faults::USUAL, faults::DEAD_DISKS, &[Fault::RebootAll, Fault::MachinePause]].concat(), TORMENT)
+            }
             Kind::PublicKv | Kind::Feed => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
-            Kind::Bank | Kind::RowLock | Kind::Sequence | Kind::ReadLease => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Bank | Kind::RowLock | Kind::Sequence => (faults::USUAL.to_vec(), TORMENT),
+            Kind::ReadLease => ([faults::USUAL, &[Fault::MachinePause; 2]].concat(), TORMENT),
             Kind::FollowerRead | Kind::LargeTxn | Kind::ColumnBlocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
             Kind::Links | Kind::LinksOfFive => (faults::USUAL.to_vec(), TORMENT / 5),

@@ -9,7 +9,10 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use raftstore::{Instant, MonotonicClock};
+use raftstore::{
+    Instant, MonotonicClock,
+    clock::{LeaseTime, PauseDetector},
+};
 
 use super::world::{Owner, World};
 
@@ -26,12 +29,14 @@ pub struct NodeClock {
     /// The wall clock's offset from true time, in milliseconds.
     wall_offset_ms: Arc<AtomicI64>,
     machine_boot_id: u64,
+    pauses: Arc<PauseDetector>,
 }
 
 impl NodeClock {
     /// Creates the clock that a node uses from one boot until its next crash.
     pub fn new(world: World, owner: Owner, drift_ppm: i64, wall_offset_ms: Arc<AtomicI64>) -> NodeClock {
-        NodeClock { machine_boot_id: world.reboot_count(), world, owner, drift_ppm, wall_offset_ms }
+        let machine_boot_id = world.reboot_count();
+        NodeClock { machine_boot_id, world, owner, drift_ppm, wall_offset_ms, pauses: Arc::default() }
     }
 }
 
@@ -44,7 +49,8 @@ fn apply_drift(time: Duration, ppm: i64) -> Duration {
 const UPTIME: Duration = Duration::from_secs(3600);
 
 impl NodeClock {
-    /// Converts a reading of this node's drifting monotonic clock to the true simulation time.
+    /// Converts a reading of this node's drifting monotonic clock to the true simulation time. The result is too early by
+    /// the pauses that the clock has missed.
     pub fn true_time(&self, instant: Instant) -> Duration {
         apply_drift(instant.0.saturating_sub(UPTIME), -self.drift_ppm)
     }
@@ -52,7 +58,14 @@ impl NodeClock {
 
 impl MonotonicClock for NodeClock {
     fn now(&self) -> Instant {
-        Instant(UPTIME + apply_drift(self.world.now(), self.drift_ppm))
+        Instant(UPTIME + apply_drift(self.world.running_time(self.owner), self.drift_ppm))
+    }
+
+    fn lease_time(&self) -> LeaseTime {
+        // The two clocks of a real machine have the same drift.
+        let start_ms = EPOCH_MS.saturating_add_signed(self.wall_offset_ms.load(Ordering::Relaxed));
+        let wall = apply_drift(Duration::from_millis(start_ms) + self.world.now(), self.drift_ppm);
+        self.pauses.read(|| wall, || self.now())
     }
 }
 

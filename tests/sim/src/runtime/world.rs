@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     future::Future,
+    ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     time::Duration,
@@ -43,6 +44,16 @@ struct NodeState {
     incarnation: u64,
     is_up: bool,
     paused_until: Duration,
+    /// The last time in which the machine's monotonic clock stands still.
+    hidden_pause: Range<Duration>,
+    /// The length of all earlier such times.
+    earlier_hidden_time: Duration,
+}
+
+impl NodeState {
+    fn hidden_time(&self, now: Duration) -> Duration {
+        self.earlier_hidden_time + now.min(self.hidden_pause.end).saturating_sub(self.hidden_pause.start)
+    }
 }
 
 struct State {
@@ -72,7 +83,13 @@ pub struct World(Arc<Inner>);
 impl World {
     /// A world of `nodes` nodes, all down.
     pub fn new(seed: u64, nodes: usize) -> World {
-        let node = || NodeState { incarnation: 0, is_up: false, paused_until: Duration::ZERO };
+        let node = || NodeState {
+            incarnation: 0,
+            is_up: false,
+            paused_until: Duration::ZERO,
+            hidden_pause: Range::default(),
+            earlier_hidden_time: Duration::ZERO,
+        };
         let state = State {
             now: Duration::ZERO,
             sequence: 0,
@@ -178,6 +195,28 @@ impl World {
         let until = state.now + duration;
         state.nodes[node].paused_until = until;
         state.trace.add("pause", node as u64);
+    }
+
+    /// Like [`World::pause`], but the node's monotonic clock stops too, as that of a virtual machine may.
+    pub fn pause_machine(&self, node: NodeIndex, duration: Duration) {
+        /// The clock stops this much later, because no real one shows the same time before and after a pause.
+        const STOPPING_TIME: Duration = Duration::from_micros(1);
+
+        self.pause(node, duration);
+        let mut state = self.0.state.lock();
+        let now = state.now;
+        let machine = &mut state.nodes[node];
+        machine.earlier_hidden_time = machine.hidden_time(now);
+        machine.hidden_pause = now + STOPPING_TIME..now + duration;
+    }
+
+    /// Returns the time so far, without the pauses that the monotonic clock of the owner's machine has missed.
+    pub fn running_time(&self, owner: Owner) -> Duration {
+        let state = self.0.state.lock();
+        match owner {
+            Owner::Node(node, _) => state.now - state.nodes[node].hidden_time(state.now),
+            Owner::Harness => state.now,
+        }
     }
 
     /// Counts something for the coverage report.

@@ -7,6 +7,8 @@ mod check;
 mod fixture;
 #[cfg(feature = "sql")]
 mod leader_reads;
+#[cfg(feature = "sql")]
+mod paused_machines;
 #[cfg(feature = "planted-bugs")]
 mod planted;
 #[cfg(feature = "sql")]

@@ -9,7 +9,10 @@ use pd::scheduler::read_replica;
 use proto::PeerRole;
 use sim::{cluster::Bug, faults::FaultTarget, runtime::NodeIndex, sql::SqlClient};
 
-use crate::fixture::{CATCH_UP, Fixture, NODES, fixed_delay, run, simulate_with_schedulers};
+use crate::{
+    fixture::{CATCH_UP, Fixture, NODES, fixed_delay, run, simulate_with_schedulers},
+    paused_machines::{WallClock, first_row_key, pause_machine},
+};
 
 /// The node that leads all regions, and through which the table is written.
 const LEADER: NodeIndex = 0;
@@ -134,6 +137,29 @@ fn a_learner_misses_no_acknowledged_write() {
 #[test]
 fn a_write_under_the_lease_of_a_learner_is_missed() {
     assert!(count_stale_reads(Bug::Kv(Planted::WriteUnderReadLease)) > 0);
+}
+
+/// Returns whether the learner misses a write from the time in which its machine was paused.
+fn is_read_after_pause_stale(wall_clock: WallClock) -> bool {
+    simulate_with_schedulers(Bug::None, 1, &[read_replica::RULE], move |fixture| async move {
+        let mut scenario = Scenario::start(fixture).await;
+        let key = first_row_key(&scenario.fixture, "rate").await;
+        scenario.renew_lease().await;
+
+        // The KV client is asked, because a statement would already be stopped by its catalog lease.
+        let client = scenario.reader.gateway().client().clone();
+        let old_value = client.get_latest(&key).await.unwrap();
+
+        let write = async { drop(run(&mut scenario.writer, "UPDATE rate SET v = 1 WHERE id = 1").await) };
+        pause_machine(&scenario.fixture, GATEWAY, wall_clock, write).await;
+        client.get_latest(&key).await.is_ok_and(|value| value == old_value)
+    })
+}
+
+#[test]
+fn a_pause_of_the_machine_ends_a_read_lease_if_the_wall_clock_can_tell() {
+    assert!(!is_read_after_pause_stale(WallClock::Right));
+    assert!(is_read_after_pause_stale(WallClock::Stopped), "the scenario leaves no lease to end");
 }
 
 #[test]
