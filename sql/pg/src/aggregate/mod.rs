@@ -5,6 +5,7 @@
 
 mod collection;
 mod extreme;
+mod interval;
 mod ordered_set;
 mod state;
 mod sum;

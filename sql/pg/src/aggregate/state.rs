@@ -9,6 +9,7 @@ use rupg_types::{Value, oid};
 use super::{
     collection::CollectingAggregate,
     extreme::MovingMinMax,
+    interval::IntervalSum,
     ordered_set::OrderedSetState,
     sum::{ExactSum, ExactVariance, FloatMoments, VarianceKind},
     transition::TransitionState,
@@ -39,7 +40,7 @@ pub(super) enum AggregateState {
     Variance(Box<ExactVariance>, VarianceKind),
     Float(FloatMoments, Option<VarianceKind>),
     Interval {
-        sum: Box<rupg_func::IntervalSum>,
+        sum: Box<IntervalSum>,
         is_average: bool,
     },
     /// The state of `min` or `max`: the best value so far, and `Less` for `min` or `Greater` for `max`.
@@ -169,7 +170,7 @@ impl Accumulator {
             | AggregateState::IntegerSum { .. }
             | AggregateState::Sum(_)
             | AggregateState::Average(_) => true,
-            AggregateState::Variance(..) | AggregateState::MovingExtreme(_) => true,
+            AggregateState::Variance(..) | AggregateState::Interval { .. } | AggregateState::MovingExtreme(_) => true,
             AggregateState::Transition(transition) => transition.is_invertible(),
             _ => false,
         }
@@ -186,8 +187,9 @@ impl Accumulator {
                 *count -= 1;
                 *sum = sum.wrapping_sub(value.as_i64().unwrap_or_default());
             }
-            (AggregateState::Sum(sum) | AggregateState::Average(sum), [value]) => return Ok(sum.remove(value)),
+            (AggregateState::Sum(sum) | AggregateState::Average(sum), [value]) => return sum.remove(value),
             (AggregateState::Variance(sums, _), [value]) => return sums.remove(value),
+            (AggregateState::Interval { sum, .. }, [Value::Interval(value)]) => sum.remove(value)?,
             (AggregateState::MovingExtreme(extreme), _) => return Ok(extreme.remove_oldest()),
             _ => return Ok(false),
         }
@@ -205,10 +207,8 @@ impl Accumulator {
             AggregateState::Float(moments, statistic) => {
                 Ok(moments.result(*statistic).map_or(Value::Null, Value::Float8))
             }
-            AggregateState::Interval { sum, is_average } => {
-                let interval = if *is_average { sum.avg()? } else { sum.sum()? };
-                Ok(interval.map_or(Value::Null, Value::Interval))
-            }
+            AggregateState::Interval { sum, is_average: false } => sum.sum(),
+            AggregateState::Interval { sum, is_average: true } => sum.average(runtime),
             AggregateState::Extreme(best, _) => Ok(best.clone()),
             AggregateState::MovingExtreme(extreme) => Ok(extreme.result()),
             AggregateState::Collection(collection) => CollectingAggregate::clone(collection).finish(runtime),

@@ -6,16 +6,79 @@ use rupg_types::{Numeric, NumericSign, Value};
 
 use crate::{compat::numeric, eval::fast_path::decimal::Decimal};
 
+/// The greatest scale (number of decimal places) among some inputs.
+#[derive(Clone, Copy, Default)]
+struct GreatestScale {
+    scale: u16,
+    /// The number of inputs that have it.
+    count: i64,
+}
+
+impl GreatestScale {
+    #[inline]
+    fn add(&mut self, scale: u16) {
+        if scale > self.scale {
+            *self = GreatestScale { scale, count: 0 };
+        }
+        self.count += i64::from(scale == self.scale);
+    }
+
+    /// Forgets an input. Returns `false` if the greatest scale of the others is not known.
+    fn remove(&mut self, scale: u16) -> bool {
+        self.count -= i64::from(scale == self.scale);
+        self.count > 0 || self.scale == 0
+    }
+}
+
 /// A sum of integers or numerics. Its scale is the greatest scale of its inputs.
 #[derive(Clone, Default)]
 pub(super) struct ExactSum {
     count: i64,
     small_sum: Decimal,
-    /// The number of inputs whose scale (number of decimal places) equals that of `small_sum`. When a moving window
-    /// frame has removed all of these, the sum must be recomputed to find its new scale.
-    at_scale: i64,
-    /// The sum of the inputs that did not fit into `small_sum`, NaN and infinities included.
-    overflow_sum: Option<Numeric>,
+    greatest_scale: GreatestScale,
+    /// What did not fit into `small_sum`.
+    overflow: Option<Box<Overflow>>,
+}
+
+/// The part of a sum beyond 128 bits. NaN and the infinities are counted, because they could not be subtracted.
+#[derive(Clone, Default)]
+struct Overflow {
+    finite_sum: Option<Numeric>,
+    nans: i64,
+    positive_infinities: i64,
+    negative_infinities: i64,
+}
+
+impl Overflow {
+    /// Returns the counter of a number that is not finite.
+    fn counter_of(&mut self, number: &Numeric) -> Option<&mut i64> {
+        match number.sign() {
+            NumericSign::NaN => Some(&mut self.nans),
+            NumericSign::Infinity => Some(&mut self.positive_infinities),
+            NumericSign::NegativeInfinity => Some(&mut self.negative_infinities),
+            NumericSign::Positive | NumericSign::Negative => None,
+        }
+    }
+
+    fn add_finite(&mut self, number: Numeric) -> Result<()> {
+        self.finite_sum = Some(match &self.finite_sum {
+            Some(sum) => sum.add(&number)?,
+            None => number,
+        });
+        Ok(())
+    }
+
+    /// Returns the whole sum, whose other part is `small`.
+    fn total(&self, small: Numeric) -> Result<Numeric> {
+        Ok(match (self.positive_infinities > 0, self.negative_infinities > 0, &self.finite_sum) {
+            _ if self.nans > 0 => Numeric::NAN,
+            (true, true, _) => Numeric::NAN,
+            (true, false, _) => Numeric::INFINITY,
+            (false, true, _) => Numeric::NEGATIVE_INFINITY,
+            (false, false, Some(large)) => large.add(&small)?,
+            (false, false, None) => small,
+        })
+    }
 }
 
 impl ExactSum {
@@ -25,37 +88,49 @@ impl ExactSum {
         if let Some(number) = Decimal::of(value)
             && let Some(sum) = self.small_sum.checked_add(number)
         {
-            let earlier = if sum.scale == self.small_sum.scale { self.at_scale } else { 0 };
             self.small_sum = sum;
-            self.at_scale = earlier + i64::from(number.scale == sum.scale);
+            self.greatest_scale.add(number.scale);
             return Ok(());
         }
 
         let number = value_to_numeric(value)?;
-        self.overflow_sum = Some(match &self.overflow_sum {
-            Some(sum) => sum.add(&number)?,
-            None => number,
-        });
-        Ok(())
+        let overflow = self.overflow.get_or_insert_default();
+        if let Some(counter) = overflow.counter_of(&number) {
+            *counter += 1;
+            return Ok(());
+        }
+        self.greatest_scale.add(number.dscale());
+        overflow.add_finite(number)
     }
 
     /// Subtracts an input that has left the window frame. Returns `false` if the caller must recompute the sum instead,
-    /// for example because the sum's scale may have decreased.
-    pub fn remove(&mut self, value: &Value) -> bool {
-        let Some(number) = Decimal::of(value).filter(|_| self.overflow_sum.is_none()) else { return false };
-        let Some(rest) = self.small_sum.checked_sub(number) else { return false };
-        self.at_scale -= i64::from(number.scale == rest.scale);
-        self.small_sum = rest;
+    /// because its scale may have decreased.
+    pub fn remove(&mut self, value: &Value) -> Result<bool> {
         self.count -= 1;
-        self.at_scale > 0 || rest.scale == 0
+        // Only the total of the two parts counts, so the input need not leave the part that it was added to.
+        if let Some(number) = Decimal::of(value)
+            && let Some(rest) = self.small_sum.checked_sub(number)
+        {
+            self.small_sum = rest;
+            return Ok(self.greatest_scale.remove(number.scale));
+        }
+
+        let number = value_to_numeric(value)?;
+        let overflow = self.overflow.get_or_insert_default();
+        if let Some(counter) = overflow.counter_of(&number) {
+            *counter -= 1;
+            return Ok(true);
+        }
+        overflow.add_finite(number.negate())?;
+        Ok(self.greatest_scale.remove(number.dscale()))
     }
 
     fn total(&self) -> Result<Numeric> {
         let small = self.small_sum.to_numeric();
-        Ok(match &self.overflow_sum {
-            Some(large) => large.add(&small)?,
-            None => small,
-        })
+        match &self.overflow {
+            Some(overflow) => overflow.total(small),
+            None => Ok(small),
+        }
     }
 
     pub fn sum(&self) -> Result<Value> {
@@ -108,8 +183,7 @@ const MAX_SQUARED_WEIGHT: i16 = 16_000;
 #[derive(Clone, Default)]
 struct WideSums {
     count: i64,
-    /// The greatest scale of the inputs.
-    scale: u16,
+    greatest_scale: GreatestScale,
     value_sum: BigDecimal,
     squares: BigDecimal,
 }
@@ -128,7 +202,7 @@ impl WideSums {
         }
 
         // A quotient has at most 1,000 decimal places, so the digits that are cut off cannot change its rounding.
-        let scale = (2 * self.scale.max(sum.dscale())).min(MAX_SCALE);
+        let scale = (2 * self.greatest_scale.scale.max(sum.dscale())).min(MAX_SCALE);
         let (digits, _) = numerator.with_scale(scale.into()).into_bigint_and_exponent();
         let denominator = i128::from(count) * i128::from(count - i64::from(statistic.is_sample));
         let variance =
@@ -147,13 +221,11 @@ impl WideSums {
 
 impl ExactVariance {
     pub fn add(&mut self, value: &Value) -> Result<()> {
-        if let Value::Numeric(number) = value
-            && (number.dscale() > MAX_SCALE / 2 || number.weight() > MAX_SQUARED_WEIGHT)
-        {
+        if let Some(number) = as_wide(value) {
             let wide = self.wide_sums.get_or_insert_default();
             let input = to_big_decimal(number)?;
             wide.count += 1;
-            wide.scale = wide.scale.max(number.dscale());
+            wide.greatest_scale.add(number.dscale());
             wide.squares += &input * &input;
             wide.value_sum += input;
             return Ok(());
@@ -164,7 +236,17 @@ impl ExactVariance {
     }
 
     pub fn remove(&mut self, value: &Value) -> Result<bool> {
-        Ok(self.wide_sums.is_none() && self.value_sum.remove(value) && self.squares.remove(&square(value)?))
+        if let Some(number) = as_wide(value)
+            && let Some(wide) = &mut self.wide_sums
+        {
+            let input = to_big_decimal(number)?;
+            wide.count -= 1;
+            wide.squares -= &input * &input;
+            wide.value_sum -= input;
+            return Ok(wide.greatest_scale.remove(number.dscale()) && wide.count > 0);
+        }
+
+        Ok(self.value_sum.remove(value)? && self.squares.remove(&square(value)?)?)
     }
 
     pub fn result(&self, statistic: VarianceKind) -> Result<Value> {
@@ -183,6 +265,12 @@ impl ExactVariance {
             _ => Value::Numeric(Numeric::NAN),
         })
     }
+}
+
+/// Returns the number if its square may not fit into a `numeric`.
+fn as_wide(value: &Value) -> Option<&Numeric> {
+    let Value::Numeric(number) = value else { return None };
+    (number.dscale() > MAX_SCALE / 2 || number.weight() > MAX_SQUARED_WEIGHT).then_some(number)
 }
 
 fn square(value: &Value) -> Result<Value> {

@@ -61,9 +61,8 @@ impl TransitionState {
         let collation = arguments.last().copied().filter(|type_oid| collations::is_collation_type(*type_oid));
         let arguments = &arguments[..arguments.len() - usize::from(collation.is_some())];
 
-        // Built-in aggregates are recomputed when a frame moves.
         let is_user_defined = is_user_defined(row.oid);
-        let moving = row.moving.as_ref().filter(|_| is_moving && is_user_defined);
+        let moving = row.moving.as_ref().filter(|_| is_moving);
         let catalog::Transition { function: forward, final_function: last, final_extra: has_extra, .. } =
             *moving.unwrap_or(&row.plain);
         let initial = if bivariate::AGGREGATES.contains(&row.oid) {
