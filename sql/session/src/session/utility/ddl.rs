@@ -77,6 +77,7 @@ impl UtilityStatement for StatementWithSql<Ddl> {
             {
                 Box::pin(session.detach_partition_concurrently(change, alter, sql, single))
             }
+            Ddl::AlterTable(_) if single => Box::pin(session.alter_table_alone(&self.statement, sql)),
             _ => Box::pin(session.run_schema_change(change, single)),
         }
     }

@@ -17,6 +17,7 @@ mod extension_script;
 mod load;
 mod maintenance;
 mod materialized;
+mod online_rewrite;
 mod postgis;
 mod regions;
 mod reindex;
