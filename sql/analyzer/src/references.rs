@@ -104,11 +104,11 @@ impl<'a> Collector<'a> {
         for relation in &query.relations {
             self.add(PG_CLASS, relation.oid);
             let Some(function) = &relation.function else { continue };
-            // The columns after those of a row type move when it gains or loses one.
+            // The columns after those of a row type move when it gains or loses one, and a whole row must not gain it.
             let mut end = 0;
             for (call, count) in &function.calls {
                 end += count;
-                if end < relation.columns.len() {
+                if end < relation.columns.len() || function.calls.len() > 1 {
                     self.add(PG_CLASS, self.fields_of(call.ty));
                 }
             }
@@ -195,6 +195,8 @@ impl<'a> Collector<'a> {
             ExprKind::FieldStore(store) => {
                 store.fields.iter().for_each(|(field, _)| self.column(self.fields_of(expr.ty), *field))
             }
+            // As in PostgreSQL, a whole row depends on no column. It loses the field of one that is dropped.
+            ExprKind::JoinRow(row) if row.alias.is_some() => return,
             ExprKind::SubLink(link) => self.query(&link.query),
             ExprKind::Row(..) | ExprKind::JsonCtor(_) | ExprKind::JsonExpr(_) => self.add(PG_TYPE, expr.ty),
             ExprKind::Array { elements, .. } if elements.is_empty() => self.add(PG_TYPE, expr.ty),

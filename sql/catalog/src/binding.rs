@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use analyzer::{
     Analyzer, ExpressionScope, Place,
     ddl::{CreateIndex, Expression, ExpressionForm, Position},
-    deparse::{Deparser, Rows},
+    deparse::{Deparser, Rows, check_same_trees, select_of},
     table::AssignedColumn,
 };
 use pg::{
@@ -132,6 +132,18 @@ impl Binder<'_> {
             _ => analyzer.table_expression(&self.table, &node, clause.place, None),
         };
         Ok((clause.kind.parse(text)?.into_iter().map(analyze).collect::<pg::Result<_>>()?, Vec::new()))
+    }
+
+    /// Returns the stored form of a text, after checking that it gives the same expressions.
+    fn bind(&self, clause: Clause<'_>, text: &str) -> pg::Result<String> {
+        let bound = self.write(clause, text, &Deparser::stored(&self.catalog))?;
+
+        let session = SessionSnapshot::without_path();
+        let reader = Binder { catalog: Arc::clone(&self.catalog), table: Arc::clone(&self.table), session: &session };
+        let (original, _) = self.analyze(clause, text)?;
+        let again = reader.analyze(clause, &bound).map(|(exprs, _)| vec![select_of(exprs)]);
+        check_same_trees(vec![select_of(original)], &bound, again)?;
+        Ok(bound)
     }
 
     /// Analyses a text, and writes it again with `deparser`.
@@ -281,7 +293,7 @@ impl CatalogSnapshot {
     }
 
     /// Returns the stored form of a new text of `table`, such as a default. Its meaning depends on no search path or
-    /// other setting. The table need not be in the catalog yet.
+    /// other setting. The table need not be in the catalog yet. Fails with 0A000 if that form would mean something else.
     pub fn bind_clause(
         &self,
         table: &TableDescriptor,
@@ -290,8 +302,7 @@ impl CatalogSnapshot {
         session: &SessionSnapshot,
     ) -> SqlResult<String> {
         let binder = self.binder(table, session)?;
-        let bound = binder.write(clause, text, &Deparser::stored(&binder.catalog));
-        bound.map_err(|error| locate(error, clause.kind.prefix(), text, clause.at))
+        binder.bind(clause, text).map_err(|error| locate(error, clause.kind.prefix(), text, clause.at))
     }
 
     /// Like [`Self::bind_clause`], without the rules of a particular clause.

@@ -11,10 +11,7 @@ use pg::{
 };
 
 use super::options::not_yet;
-use crate::{
-    Analyzer,
-    deparse::{Deparser, Rows},
-};
+use crate::Analyzer;
 
 /// The start of the name of each temporary schema.
 const TEMPORARY: &str = "pg_temp_";
@@ -214,11 +211,6 @@ impl<'a> Definer<'a> {
     /// Wraps a part of the statement as it is. It is valid for a stored statement, whose names need no session.
     pub(crate) fn unbound(&self, node: &Node) -> StoredSql {
         StoredSql::parsed(node.clone(), self.parsed.text(), &self.analyzer.session.schemas)
-    }
-
-    /// Returns the stored form of an analysed expression that reads no table.
-    pub(crate) fn bound(&self, expr: &Expr) -> Result<StoredSql> {
-        Ok(StoredSql::expression(&Deparser::stored(self.catalog()).expression(expr, Rows::None)?))
     }
 }
 

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     Analyzer, ExpressionScope, Place,
-    deparse::{Deparser, Rows, identifier, literal},
+    deparse::{Deparser, Rows, check_same_trees, identifier, literal, store_expression, stored_text_reader},
     references,
     resolve::is_polymorphic,
     standard_statements,
@@ -202,10 +202,9 @@ pub(super) fn add_arguments(definer: &mut Definer<'_>, function: &mut Function, 
             Some(_) if !mode.is_input() => return invalid("only input parameters can have default values"),
             Some(node) if definer.is_loading() => Some(definer.unbound(node)),
             Some(node) => {
-                let value = definer.analyzer.expr(node, Place::FunctionDefault)?;
-                let mut value = definer.analyzer.to_type(value, ty, -1, "DEFAULT")?;
-                definer.analyzer.assign_collations(&mut value)?;
-                Some(definer.bound(&value)?)
+                let value = analyze_default(&mut definer.analyzer, node, ty)?;
+                let analyze = |reader: &mut Analyzer<'_>, node: &Node| analyze_default(reader, node, ty);
+                Some(store_expression(definer.catalog(), &value, Rows::None, analyze)?)
             }
             None if has_default && mode.is_input() => {
                 return invalid("input parameters after one with a default value must also have defaults");
@@ -380,15 +379,7 @@ fn set_body(definer: &mut Definer<'_>, function: &mut Function, create: &CreateF
         (None, Some(_)) if function.input_types.iter().any(|ty| is_polymorphic(*ty)) => {
             return Err(invalid_function("SQL function with unquoted function body cannot have polymorphic arguments"));
         }
-        (None, Some(body)) => {
-            let queries = definer.analyzer.standard_body(function, body)?;
-            let text =
-                format!("CREATE FUNCTION f() {}", body_text(&Deparser::stored(definer.catalog()), body, &queries)?);
-            let parsed = pg::parse(&text).map_err(|error| error.with_position(None))?;
-            if let Some(Node::CreateFunctionStmt(create)) = parsed.first().map(|parsed| parsed.node()) {
-                function.sql_body = Some(StoredSql::parsed(required(create.sql_body.as_ref())?.clone(), &text, &[]));
-            }
-        }
+        (None, Some(body)) => function.sql_body = Some(bind_body(definer, function, body)?),
         (Some([library, symbol @ ..]), None) if function.language == oids::C => {
             function.source =
                 symbol.first().filter(|symbol| **symbol != "-").map_or(&*function.name, |symbol| symbol).to_owned();
@@ -404,6 +395,30 @@ fn set_body(definer: &mut Definer<'_>, function: &mut Function, create: &CreateF
         }
     }
     Ok(())
+}
+
+/// Analyses a new body that is RETURN or BEGIN ATOMIC, and returns its stored form.
+fn bind_body(definer: &mut Definer<'_>, function: &Function, body: &Node) -> Result<StoredSql> {
+    let queries = definer.analyzer.standard_body(function, body)?;
+    let text = format!("CREATE FUNCTION f() {}", body_text(&Deparser::stored(definer.catalog()), body, &queries)?);
+    let statement = StoredSql::statement(&text, &[]);
+    let Node::CreateFunctionStmt(create) = statement.node()? else {
+        return Err(Error::internal("a stored body is in no CREATE FUNCTION"));
+    };
+    let sql = StoredSql::parsed(required(create.sql_body.as_ref())?.clone(), &text, &[]);
+
+    let again =
+        stored_text_reader(definer.catalog()).stored(&sql, |reader| reader.standard_body(function, sql.node()?));
+    check_same_trees(queries, &text, again)?;
+    Ok(sql)
+}
+
+/// Analyses the default of an argument of the type `ty`.
+fn analyze_default(analyzer: &mut Analyzer<'_>, node: &Node, ty: u32) -> Result<pg::tree::Expr> {
+    let value = analyzer.expr(node, Place::FunctionDefault)?;
+    let mut value = analyzer.to_type(value, ty, -1, "DEFAULT")?;
+    analyzer.assign_collations(&mut value)?;
+    Ok(value)
 }
 
 fn language_name(function: &Function) -> &'static str {

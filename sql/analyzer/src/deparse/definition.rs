@@ -19,7 +19,7 @@ const STATISTICS_KINDS: [(u8, &str); 3] = [(b'd', "ndistinct"), (b'f', "dependen
 
 impl Deparser<'_> {
     pub(super) fn analyzer(&self) -> Analyzer<'_> {
-        Analyzer::new(self.old, &super::STORED_SETTINGS)
+        super::stored_text_reader(self.old)
     }
 
     fn analyze_expression(

@@ -5,8 +5,7 @@ use pg::{
     catalog::Type,
     oid,
     tree::{
-        BoolOp, Case, CastForm, Expr, ExprKind, Func, FuncForm, JoinRow, Query, SqlValue, SubLink, SubLinkKind,
-        Subscript, Var,
+        BoolOp, Case, CastForm, Expr, ExprKind, Func, FuncForm, Query, SqlValue, SubLink, SubLinkKind, Subscript, Var,
     },
 };
 
@@ -51,6 +50,10 @@ impl<'t> Printer<'t> {
             self.push(&text);
             return Ok(());
         }
+        if let Some(text) = self.whole_row(expr).map(|row| row.text(self.names.is_stored())) {
+            self.push(&text);
+            return Ok(());
+        }
         if let Some(column) = self.column_name(expr)? {
             self.column(&column, self.state.qualifies);
             return Ok(());
@@ -85,7 +88,7 @@ impl<'t> Printer<'t> {
             ExprKind::FieldStore(store) => self.arguments("ROW(", store.fields.iter().map(|(_, value)| value)),
             ExprKind::Case(case) => self.case(case),
             ExprKind::Row(fields, form) => self.row(expr, fields, *form),
-            ExprKind::JoinRow(row) => self.join_row(row),
+            ExprKind::JoinRow(row) => self.arguments("ROW(", &row.fields),
             ExprKind::RowCompare(rows) => self.between("(", ")", |printer| printer.row_comparison(&rows.ops)),
             ExprKind::Array { elements, .. } if elements.is_empty() => self.type_name("ARRAY[]::", expr.ty, -1),
             ExprKind::Array { elements, .. } => self.between("ARRAY[", "]", |printer| printer.list(elements)),
@@ -116,7 +119,7 @@ impl<'t> Printer<'t> {
         self.expr(item, casts)?;
         let inner = if casts == Casts::Hidden { item.strip_implicit() } else { item };
         let is_whole_row = match &inner.kind {
-            ExprKind::JoinRow(row) => self.join_name(row).is_some(),
+            ExprKind::JoinRow(_) => self.whole_row(inner).is_some(),
             _ => self.reference.is_none() && inner.as_var().is_some_and(|var| var.attnum == 0),
         };
         if is_whole_row { self.type_label(inner) } else { Ok(()) }
@@ -555,22 +558,6 @@ impl<'t> Printer<'t> {
         if form == CastForm::Explicit && row.ty != oid::RECORD { self.type_name("::", row.ty, -1) } else { Ok(()) }
     }
 
-    /// Returns the alias by which the whole row of a join is written. The alias of USING is only for a stored text.
-    fn join_name(&self, row: &JoinRow) -> Option<String> {
-        let mut joins = self.levels.iter().rev().flat_map(|level| &level.joins);
-        joins.find_map(|(join, item)| match row.alias {
-            Some(_) => (join.alias == row.alias).then(|| item.name.clone()),
-            None => join.using_alias.clone().filter(|_| self.names.is_stored() && join.using == row.names),
-        })
-    }
-
-    fn join_row(&mut self, row: &'t JoinRow) -> Result<()> {
-        match self.join_name(row) {
-            Some(name) => self.between(&identifier(&name), ".*", |_| Ok(())),
-            None => self.arguments("ROW(", &row.fields),
-        }
-    }
-
     /// Returns the operator that compares two rows field by field. All fields have one of the same name, so a stored
     /// text pins them by markers.
     fn field_operator(&self, comparisons: &[Expr]) -> Result<String> {
@@ -607,6 +594,10 @@ impl<'t> Printer<'t> {
 
                 self.push("(");
                 match as_operation(test.strip_implicit()) {
+                    // A row that stands here alone is compared field by field, even with a cast.
+                    Some((_, [left, ..])) if self.names.is_stored() && matches!(left.kind, ExprKind::Row(..)) => {
+                        self.arguments("ROW(", [left])?
+                    }
                     Some((_, operands)) if self.names.is_stored() => {
                         operands.iter().take(1).try_for_each(|left| self.operand(left, Casts::Shown, Parent::Other))?
                     }

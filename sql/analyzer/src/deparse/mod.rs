@@ -6,8 +6,9 @@
 //!   plan      (n > 1)
 //! ```
 //!
-//! A stored text analyses to the same tree under an empty search path, whatever overloads are created later. A text
-//! for display is that of PostgreSQL's `pg_get_viewdef` and its kin, byte for byte, since dumps and ORMs read it.
+//! A stored text analyses to the same tree under an empty search path, whatever overloads are created later. Each
+//! new definition is checked for that (`round_trip`). A text for display is that of PostgreSQL's `pg_get_viewdef` and its
+//! kin, byte for byte, since dumps and ORMs read it.
 
 mod call;
 mod constant;
@@ -21,6 +22,7 @@ mod printer;
 mod query;
 mod round_trip;
 mod routine;
+mod whole_row;
 mod write;
 mod xml;
 
@@ -33,9 +35,12 @@ use pg::{
 };
 
 use self::printer::{Casts, Output, Printer};
+pub(crate) use self::round_trip::{store_expression, stored_text_reader};
 pub use self::{
     names::{identifier, literal},
+    round_trip::{check_same_trees, select_of},
     routine::ArgumentList,
+    whole_row::has_named_row,
 };
 
 /// The settings under which stored texts are written and read.

@@ -3,15 +3,17 @@
 //! The names of the tree may have become ambiguous or wrong since it was written: a table was renamed to the alias of
 //! another, or a column of USING was renamed on one side only. Such a relation gets an alias, or a list of column
 //! aliases. A name that is taken gets a suffix, as in `t_1`.
+//!
+//! An alias in a stored text outlasts its reason. So columns that such a text never names keep even equal names.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
 };
 
 use pg::{
     Result,
-    tree::{self, Expr, ExprKind, FromItem, Join, Query, Relation},
+    tree::{self, Expr, ExprKind, FromItem, Join, Query, Relation, Var},
 };
 
 use super::{Deparser, Rows, names::require_row};
@@ -87,6 +89,33 @@ fn reads_relation(query: &Query, levels_up: usize, relation: usize) -> bool {
     query.all_exprs(levels_up).into_iter().any(|(expr, depth)| expr.find(depth, &mut reads).is_some())
 }
 
+/// Returns how often the text of some expressions, each with its depth, names a column of the query at depth 0.
+fn count_mentions<'e>(exprs: impl IntoIterator<Item = (&'e Expr, usize)>, column: Var) -> usize {
+    let is_column = |part: &Expr, levels_up: usize| part.as_var() == Some(Var { levels_up, ..column });
+    let mut reads = 0;
+    let mut reads_by_whole_rows = 0;
+    for (expr, depth) in exprs {
+        expr.each(depth, &mut |part, depth| {
+            reads += usize::from(is_column(part, depth));
+            if let ExprKind::JoinRow(row) = &part.kind
+                && row.alias.is_some()
+            {
+                reads_by_whole_rows += row.fields.iter().filter(|field| is_column(field, depth)).count();
+            }
+        });
+    }
+    reads - reads_by_whole_rows
+}
+
+/// Returns how often the conditions of a join, and of those within it, name a column.
+fn count_mentions_within(join: &Join, column: Var) -> usize {
+    let of_side = |side: &FromItem| match side {
+        FromItem::Join(inner) => count_mentions_within(inner, column),
+        FromItem::Relation(_) => 0,
+    };
+    count_mentions(join.on.iter().map(|condition| (condition, 0)), column) + of_side(&join.left) + of_side(&join.right)
+}
+
 impl<'t> Namespace<'t> {
     /// Chooses the names of a query within the queries `outer`.
     pub fn new(names: &Deparser<'_>, query: &'t Query, outer: &[Namespace<'_>]) -> Result<Self> {
@@ -105,7 +134,11 @@ impl<'t> Namespace<'t> {
             let is_target =
                 query.modify.is_some() && (at == 0 || !query.from.iter().any(|item| item.relations().contains(&at)));
             let merged = namespace.merged_names.as_deref().filter(|_| !is_target).unwrap_or_default();
-            name_columns(&mut namespace.relations[at], columns, aliases, merged);
+            let is_mentioned = |position: usize| {
+                let column = Var { relation: at, attnum: position as i16 + 1, levels_up: 0 };
+                count_mentions(query.all_exprs(0), column) > 0
+            };
+            names.name_columns(&mut namespace.relations[at], columns, aliases, merged, &is_mentioned);
             let is_call = relation.function.is_some() && !is_table_function(relation);
             namespace.relations[at].has_column_aliases |= is_call || (relation.oid == 0 && !aliases.is_empty());
         }
@@ -113,12 +146,17 @@ impl<'t> Namespace<'t> {
         for at in 0..namespace.joins.len() {
             let join = namespace.joins[at].0;
             let columns = namespace.join_columns(namespace.joins[at].0);
+            let is_mentioned = |position: usize| {
+                let column = join.columns.get(position).and_then(|(_, value)| value.as_var());
+                column.is_none_or(|var| count_mentions(query.all_exprs(0), var) > count_mentions_within(join, var))
+            };
             match join.alias {
-                Some(_) => name_columns(
+                Some(_) => names.name_columns(
                     &mut namespace.joins[at].1,
                     columns,
                     &join.aliases,
                     namespace.merged_names.as_deref().unwrap_or_default(),
+                    &is_mentioned,
                 ),
                 None => namespace.joins[at].1.columns = columns,
             }
@@ -245,25 +283,46 @@ pub(super) fn is_table_function(relation: &Relation) -> bool {
     calls.any(|(call, _)| matches!(call.kind, ExprKind::JsonTable(_) | ExprKind::XmlTable(_)))
 }
 
-/// Gives the columns of an item distinct names. Those that the tree knows choose first.
-fn name_columns(item: &mut Item, mut columns: Vec<Slot>, aliases: &[String], merged_names: &[String]) {
-    let mut used_names: HashSet<String> =
-        item.demanded.values().chain(&item.reserved).chain(merged_names).cloned().collect();
-    let (analysed, added): (Vec<_>, Vec<_>) = columns.iter_mut().partition(|slot| slot.position.is_some());
-    for slot in analysed.into_iter().chain(added) {
-        let name = slot.position.and_then(|at| item.demanded.get(&at).cloned()).unwrap_or_else(|| {
-            unique_name(slot.position.and_then(|at| aliases.get(at)).unwrap_or(&slot.name), |name| {
-                used_names.contains(name)
-            })
-        });
-        item.has_column_aliases |= name != slot.name;
-        used_names.insert(name.clone());
-        slot.name = name;
-    }
-    item.columns = columns;
-}
-
 impl Deparser<'_> {
+    /// Gives the columns of an item distinct names. Those that the tree knows choose first. `is_mentioned` tells whether
+    /// the text names the column at a position.
+    fn name_columns(
+        &self,
+        item: &mut Item,
+        mut columns: Vec<Slot>,
+        aliases: &[String],
+        merged_names: &[String],
+        is_mentioned: &dyn Fn(usize) -> bool,
+    ) {
+        let mut used_names: HashSet<String> =
+            item.demanded.values().chain(&item.reserved).chain(merged_names).cloned().collect();
+        // For each name that was free, the index and the position of the column that has taken it.
+        let mut holders = HashMap::<String, (usize, Option<usize>)>::new();
+        let may_share = |position: Option<usize>| self.is_stored() && !position.is_some_and(is_mentioned);
+
+        let (analysed, added): (Vec<_>, Vec<_>) =
+            columns.iter_mut().enumerate().partition(|(_, slot)| slot.position.is_some());
+        for (index, slot) in analysed.into_iter().chain(added) {
+            let preferred = slot.position.and_then(|at| aliases.get(at)).unwrap_or(&slot.name);
+            // A text for display leaves a name to the first of its columns, so that must be the holder.
+            let holder = holders.get(preferred).filter(|(first, _)| *first < index);
+            let name = if let Some(demanded) = slot.position.and_then(|at| item.demanded.get(&at)) {
+                demanded.clone()
+            } else if holder.is_some_and(|(_, position)| may_share(*position) && may_share(slot.position)) {
+                preferred.clone()
+            } else {
+                let name = unique_name(preferred, |name| used_names.contains(name));
+                holders.insert(name.clone(), (index, slot.position));
+                name
+            };
+
+            item.has_column_aliases |= name != slot.name;
+            used_names.insert(name.clone());
+            slot.name = name;
+        }
+        item.columns = columns;
+    }
+
     /// Builds the level around a stand-alone expression or a statement.
     pub(super) fn root_query(&self, rows: Rows<'_>) -> Result<Query> {
         let table = |oid| {

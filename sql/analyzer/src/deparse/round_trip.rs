@@ -1,19 +1,30 @@
-//! A check for tests: the stored text of a statement analyses to the tree that it was written from.
+//! Checks that a stored text analyses to the tree that it was written from.
+//!
+//! Every new definition passes this check, so a fault of the deparser refuses a definition and never changes its
+//! meaning. Tests also apply it to each query and write that they run.
+//!
+//! The trees are compared without what has no meaning: aliases, positions, and whether a cast was spelled out. The
+//! names of output columns count, and so do those of the fields of whole rows.
 
 use std::sync::Arc;
 
 use pg::{
-    Error, Result, SqlState,
+    Error, Result, SqlState, Value,
     ast::Node,
     catalog::{Catalog, StoredSql},
-    tree::{FromItem, Join, Query, visit_queries_mut},
+    oid,
+    tree::{self, Expr, ExprKind, FromItem, Func, Join, Query, visit_queries_mut},
 };
 
 use super::{Deparser, Rows, STORED_SETTINGS};
-use crate::{Analyzer, Parameters};
+use crate::{Analyzer, Parameters, scope::relation_row};
 
-/// The custom setting that turns the check on, in a build with debug assertions.
+/// The custom setting that applies the check to all statements, in a build with debug assertions.
 const SETTING: &str = "debug.check_deparser";
+/// `pg_proc.oid` of `int4um`.
+const INTEGER_NEGATION: u32 = 212;
+/// `pg_proc.oid` of `numeric_uminus`.
+const NUMERIC_NEGATION: u32 = 1771;
 
 /// Removes the names of a join and of those within it.
 fn remove_join_names(item: &mut FromItem) {
@@ -23,10 +34,49 @@ fn remove_join_names(item: &mut FromItem) {
     }
 }
 
-/// Removes the aliases of a statement, which the deparser may choose differently, and the privileges that depend on how
-/// a column is written.
-fn without_aliases(mut statement: Query) -> Query {
+/// Turns the negation of a number into a negative number, as the grammar does where the number has no cast.
+fn fold_sign(expr: &mut Expr) {
+    let ExprKind::Func(Func { oid: INTEGER_NEGATION | NUMERIC_NEGATION, args, .. }) = &mut expr.kind else { return };
+    args.iter_mut().for_each(fold_sign);
+    let negated = match args.first().and_then(Expr::as_const) {
+        Some(Value::Int4(number)) => Value::Int4(number.wrapping_neg()),
+        Some(Value::Numeric(number)) => Value::Numeric(number.negate()),
+        _ => return,
+    };
+    expr.kind = ExprKind::Const(negated);
+}
+
+/// Replaces each whole row that takes the names of its fields from a relation of `query` by a row that has them itself.
+fn spell_out_rows(query: &mut Query) {
+    let rows = Vec::from_iter(query.relations.iter().enumerate().map(|(at, relation)| relation_row(relation, at, 0)));
+    let mut spell_out = |part: &mut Expr, depth: usize| {
+        if let Some(var) = part.as_var()
+            && (var.attnum, var.levels_up, part.ty) == (0, depth, oid::RECORD)
+            && let Some(row) = rows.get(var.relation)
+        {
+            part.kind = ExprKind::JoinRow(Box::new(row.clone()));
+            part.raise(depth);
+        }
+        if let ExprKind::JoinRow(row) = &mut part.kind {
+            row.alias.iter_mut().for_each(String::clear);
+        }
+        false
+    };
+    query.each_expr_mut(0, &mut |expr, depth| expr.each_mut(depth, &mut spell_out));
+}
+
+/// Removes from a statement what has no meaning: the aliases, which the deparser may choose differently, and the
+/// privileges and signs that depend on how a column or a number is written.
+fn normalized(mut statement: Query) -> Query {
+    statement.each_expr_mut(0, &mut |expr, depth| {
+        expr.each_mut(depth, &mut |part, _| {
+            fold_sign(part);
+            false
+        })
+    });
+
     visit_queries_mut(&mut statement, &mut |query| {
+        spell_out_rows(query);
         query.from.iter_mut().for_each(remove_join_names);
         for relation in &mut query.relations {
             (relation.name, relation.alias, relation.lateral, relation.permissions) = Default::default();
@@ -34,6 +84,46 @@ fn without_aliases(mut statement: Query) -> Query {
         }
     });
     statement
+}
+
+/// Wraps expressions in a query, so that they can be compared like one.
+pub fn select_of(exprs: impl IntoIterator<Item = Expr>) -> Query {
+    Query { targets: exprs.into_iter().map(tree::target).collect(), ..Query::default() }
+}
+
+/// Checks that `again`, the analysis of the stored `text`, has the trees of `original`. Fails with 0A000 if not, and with
+/// 54001 if the text is nested too deeply.
+pub fn check_same_trees(original: Vec<Query>, text: &str, again: Result<Vec<Query>>) -> Result<()> {
+    let comparable = |trees: Vec<Query>| Vec::from_iter(trees.into_iter().map(normalized));
+    let original = comparable(original);
+    let fault = match again.map(comparable) {
+        Ok(again) if again == original => return Ok(()),
+        Ok(_) => "would have another meaning".to_owned(),
+        // The casts that the text spells out make it deeper than the statement.
+        Err(error) if error.state() == SqlState::STATEMENT_TOO_COMPLEX => return Err(error.with_position(None)),
+        Err(error) => format!("could not be read ({})", error.message()),
+    };
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "storing this definition is not supported")
+        .with_detail(format!("Its stored form {fault}: {text}"))
+        .with_hint("Write it in another way, for example with a distinct name for each column."))
+}
+
+/// Returns an analyser that knows no more than a later reader of a stored text.
+pub(crate) fn stored_text_reader(catalog: &Arc<dyn Catalog>) -> Analyzer<'_> {
+    Analyzer::new(catalog, &STORED_SETTINGS)
+}
+
+/// Returns the stored form of a new expression, which `analyze` has made. Fails as [`check_same_trees`] does.
+pub(crate) fn store_expression(
+    catalog: &Arc<dyn Catalog>,
+    expr: &Expr,
+    rows: Rows<'_>,
+    analyze: impl FnOnce(&mut Analyzer<'_>, &Node) -> Result<Expr>,
+) -> Result<StoredSql> {
+    let sql = StoredSql::expression(&Deparser::stored(catalog).expression(expr, rows)?);
+    let again = stored_text_reader(catalog).stored(&sql, |reader| analyze(reader, sql.node()?));
+    check_same_trees(vec![select_of([expr.clone()])], sql.text(), again.map(|again| vec![select_of([again])]))?;
+    Ok(sql)
 }
 
 impl Analyzer<'_> {
@@ -54,24 +144,18 @@ impl Analyzer<'_> {
             }
             text => text?,
         };
-        let fault = match analyze_again(self.catalog, &text, self.parameter_types()?) {
-            Ok(again) => {
-                (without_aliases(again) != without_aliases(query.clone())).then(|| "its tree differs".to_owned())
+        let sql = StoredSql::statement(&text, &[]);
+        let types = self.parameter_types()?;
+        let again = stored_text_reader(self.catalog).stored(&sql, |reader| {
+            reader.parameters = Parameters { types, is_open: false };
+            Ok(vec![reader.statement(sql.node()?)?])
+        });
+
+        match check_same_trees(vec![query.clone()], &text, again) {
+            Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => {
+                Err(Error::internal("the deparsed statement is wrong").with_detail(error.detail().unwrap_or_default()))
             }
-            // The casts that the text spells out make it deeper than the statement.
-            Err(error) if error.state() == SqlState::STATEMENT_TOO_COMPLEX => None,
-            Err(error) => Some(error.message().to_owned()),
-        };
-
-        let Some(fault) = fault else { return Ok(()) };
-        Err(Error::internal(format!("the deparsed statement is wrong: {fault}")).with_detail(text))
+            _ => Ok(()),
+        }
     }
-}
-
-fn analyze_again(catalog: &Arc<dyn Catalog>, text: &str, types: Vec<u32>) -> Result<Query> {
-    let sql = StoredSql::statement(text, &[]);
-    Analyzer::new(catalog, &STORED_SETTINGS).stored(&sql, |analyzer| {
-        analyzer.parameters = Parameters { types, is_open: false };
-        analyzer.statement(sql.node()?)
-    })
 }

@@ -107,6 +107,9 @@ impl Analyzer<'_> {
         {
             return self.marked_element_cast(array.take(), element.take());
         }
+        if name == ["pg_catalog", super::NAMED_ROW] {
+            return self.named_row(&args, at);
+        }
 
         if node.agg_within_group {
             for key in nodes(&node.agg_order) {

@@ -8,6 +8,7 @@ mod constructor;
 mod indirection;
 mod json;
 mod literal;
+mod named_row;
 mod procedure;
 mod standalone;
 mod variable;
@@ -20,7 +21,7 @@ use pg::{
     tree::{BoolOp, BoolTest, Expr, ExprKind},
 };
 
-pub(crate) use self::assignment::Target;
+pub(crate) use self::{assignment::Target, named_row::NAMED_ROW};
 use crate::{
     analyzer::Analyzer,
     place::Place,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use pg::{
     Error, Result, SqlState, ast,
     catalog::{self, RelationKind},
-    tree::{Column, Expr, Query, Relation, Var},
+    tree::{Column, Expr, JoinRow, Query, Relation, Var},
 };
 
 use crate::{
@@ -222,6 +222,13 @@ pub(crate) fn relation_columns(
         let var = Var { relation: index, attnum: at as i16 + 1, levels_up };
         (relation.column_name(at).unwrap_or_default(), column.reference(var))
     })
+}
+
+/// Returns the whole row of a relation, field by field. The arguments are those of [`relation_columns`].
+pub(crate) fn relation_row(relation: &Relation, index: usize, levels_up: usize) -> JoinRow {
+    let columns = relation_columns(relation, index, levels_up);
+    let (names, fields) = columns.map(|(name, value)| (name.to_owned(), value)).unzip();
+    JoinRow { alias: Some(relation.name.clone()), names, fields }
 }
 
 /// Gives a relation its alias, if there is one. Fails with 42P10 if that names too many columns.

@@ -1,9 +1,12 @@
 //! CREATE RULE and ALTER RULE.
 
+use std::sync::Arc;
+
 use pg::{
     Address, DependencyKind, Error, ObjectKind, Result, SessionSnapshot, SqlState,
     ast::{CmdType, Node, RuleStmt},
-    catalog::{Definition, PG_REWRITE, Relation, RelationKind, Rule, RuleEvent, StoredSql, View},
+    catalog::{Catalog, Definition, PG_REWRITE, Relation, RelationKind, Rule, RuleEvent, StoredSql, View},
+    tree::Query,
 };
 
 use super::{
@@ -13,7 +16,7 @@ use super::{
 use crate::{
     Analyzer,
     define::{Definer, Writer},
-    deparse::{Deparser, Rows, identifier, literal},
+    deparse::{Deparser, Rows, check_same_trees, identifier, literal, select_of, stored_text_reader},
     references,
     rewrite::RuleBody,
     syntax::{nodes, required},
@@ -61,11 +64,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &RuleStmt) -> Result<Def
         rule.actions = nodes(&create.actions).map(|node| definer.unbound(node)).collect();
     } else {
         let body = definer.analyzer.rule_body(&table, create)?;
-        let text = body_text(&Deparser::stored(definer.analyzer.catalog), table.oid, &body)?;
-        let whole = StoredSql::statement(&text, &[]);
-        let Node::RuleStmt(bound) = whole.node()? else { return Err(unexpected_statement()) };
-        rule.condition = bound.whereClause.clone().map(|node| StoredSql::parsed(node, &text, &[]));
-        rule.actions = nodes(&bound.actions).map(|node| StoredSql::parsed(node.clone(), &text, &[])).collect();
+        bind_body(definer.analyzer.catalog, &table, &mut rule, body)?;
 
         check_name(&rule.name, &table)?;
         if let Some(old) = member_named::<Rule>(&definer.analyzer, table.oid, &rule.name) {
@@ -77,6 +76,34 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &RuleStmt) -> Result<Def
 
     definition.push(Rule { oid: definition.id, ..rule });
     Ok(definition)
+}
+
+/// Gives a new rule the stored form of its condition and actions.
+fn bind_body(catalog: &Arc<dyn Catalog>, table: &Arc<Relation>, rule: &mut Rule, body: RuleBody) -> Result<()> {
+    let deparser = Deparser::stored(catalog);
+    set_body(rule, &body_text(&deparser, table.oid, &body)?)?;
+
+    // The catalog gets the whole statement, which has other forms of NOTIFY and RETURNING.
+    let mut stored = rule.clone();
+    let text = deparser.rule_definition(rule)?;
+    set_body(&mut stored, &text)?;
+    let again = stored_text_reader(catalog).stored_rule(&stored, table);
+    check_same_trees(trees_of(body), &text, again.map(trees_of))
+}
+
+/// Gives a rule the condition and the actions of the stored CREATE RULE `text`.
+fn set_body(rule: &mut Rule, text: &str) -> Result<()> {
+    let whole = StoredSql::statement(text, &[]);
+    let Node::RuleStmt(bound) = whole.node()? else { return Err(unexpected_statement()) };
+    rule.condition = bound.whereClause.clone().map(|node| StoredSql::parsed(node, text, &[]));
+    rule.actions = nodes(&bound.actions).map(|node| StoredSql::parsed(node.clone(), text, &[])).collect();
+    Ok(())
+}
+
+/// Returns the condition and the actions of a rule as queries. That of NOTIFY is empty.
+fn trees_of(body: RuleBody) -> Vec<Query> {
+    let actions = body.actions.into_iter().map(Option::unwrap_or_default);
+    [select_of(body.condition)].into_iter().chain(actions).collect()
 }
 
 fn check_name(name: &str, table: &Relation) -> Result<()> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pg::{
     Address, DependencyKind, Error, ObjectKind, Result, SessionSnapshot, SqlState,
     ast::{CreateStatsStmt, Node},
-    catalog::{Definition, PG_NAMESPACE, PG_STATISTIC_EXT, Relation, RelationKind, Statistics, StoredSql},
+    catalog::{Definition, PG_NAMESPACE, PG_STATISTIC_EXT, Relation, RelationKind, Statistics},
     tree::Expr,
 };
 
@@ -15,7 +15,7 @@ use super::{
 use crate::{
     Analyzer, ExpressionScope, Place,
     define::{Definer, Writer},
-    deparse::{Deparser, Rows},
+    deparse::{Deparser, Rows, store_expression},
     references,
     syntax::{names, nodes},
     table::{SYSTEM_COLUMNS, find_column},
@@ -107,12 +107,7 @@ fn read_keys(
                 continue;
             }
             (_, Some(node)) => {
-                let tree = definer.analyzer.standalone(
-                    node,
-                    Place::StatisticsExpression,
-                    ExpressionScope::Table(table),
-                    None,
-                )?;
+                let tree = analyze_key(&mut definer.analyzer, table, node)?;
                 if find_column(&tree, |number| number <= 0).is_some() {
                     return Err(system_column());
                 }
@@ -150,10 +145,14 @@ fn read_keys(
                 "expression cannot be used in multivariate statistics because its type {ty} has no default btree operator class"
             )));
         }
-        row.expressions
-            .push(StoredSql::expression(&Deparser::stored(analyzer.catalog).expression(tree, Rows::Table(table.oid))?));
+        let analyze = |reader: &mut Analyzer<'_>, node: &Node| analyze_key(reader, table, node);
+        row.expressions.push(store_expression(analyzer.catalog, tree, Rows::Table(table.oid), analyze)?);
     }
     Ok((labels, (1..trees.len()).any(|at| trees[..at].contains(&trees[at]))))
+}
+
+fn analyze_key(analyzer: &mut Analyzer<'_>, table: &Arc<Relation>, node: &Node) -> Result<Expr> {
+    analyzer.standalone(node, Place::StatisticsExpression, ExpressionScope::Table(table), None)
 }
 
 fn virtual_column() -> Error {

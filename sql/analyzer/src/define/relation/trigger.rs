@@ -21,7 +21,7 @@ use super::{
 use crate::{
     Analyzer, ExpressionScope, Place,
     define::{Definer, Writer},
-    deparse::{Deparser, Rows, identifier},
+    deparse::{Deparser, Rows, identifier, store_expression},
     references,
     syntax::{names, nodes, required},
 };
@@ -176,7 +176,10 @@ fn bind_condition(
     trigger: &Trigger,
     node: &Node,
 ) -> Result<StoredSql> {
-    let condition = analyzer.standalone(node, Place::TriggerWhen, ExpressionScope::OldAndNew(table), None)?;
+    let analyze = |analyzer: &mut Analyzer<'_>, node: &Node| {
+        analyzer.standalone(node, Place::TriggerWhen, ExpressionScope::OldAndNew(table), None)
+    };
+    let condition = analyze(analyzer, node)?;
     let problem = |part: &Expr| {
         let var = part.as_var()?;
         let is_early = var.relation == 1 && trigger.has(Trigger::BEFORE);
@@ -207,7 +210,7 @@ fn bind_condition(
     if let Some(error) = condition.find(0, &mut |part, _| Some(problem(part)?.with_position(part.location))) {
         return Err(error);
     }
-    Ok(StoredSql::expression(&Deparser::stored(analyzer.catalog).expression(&condition, Rows::OldAndNew(table.oid))?))
+    store_expression(analyzer.catalog, &condition, Rows::OldAndNew(table.oid), analyze)
 }
 
 fn find_function(analyzer: &Analyzer<'_>, name: &[&str]) -> Result<u32> {

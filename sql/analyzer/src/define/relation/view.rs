@@ -15,7 +15,7 @@ use super::{unexpected_statement, unsupported, wrong_kind};
 use crate::{
     Analyzer, Place,
     define::{Definer, Writer},
-    deparse::{Deparser, Rows, identifier, literal},
+    deparse::{Deparser, Rows, check_same_trees, identifier, literal, store_expression, stored_text_reader},
     references,
     syntax::{names, nodes, required},
     table::{AssignedColumn, ROW_TYPE_HINT},
@@ -62,8 +62,11 @@ pub(super) fn bind_query(analyzer: &mut Analyzer<'_>, node: &Node) -> Result<(Qu
     if query.ctes.iter().any(|cte| cte.query.modify.is_some()) {
         return Err(unsupported("views must not contain data-modifying statements in WITH"));
     }
-    let text = Deparser::stored(analyzer.catalog).view_query(&query, &[])?;
-    Ok((query, StoredSql::statement(&text, &[])))
+
+    let sql = StoredSql::statement(&Deparser::stored(analyzer.catalog).view_query(&query, &[])?, &[]);
+    let again = analyze_query(&mut stored_text_reader(analyzer.catalog), &sql);
+    check_same_trees(vec![query.clone()], sql.text(), again.map(|again| vec![again]))?;
+    Ok((query, sql))
 }
 
 pub(super) fn create(definer: &mut Definer<'_>, create: &ViewStmt) -> Result<Definition> {
@@ -382,8 +385,9 @@ fn set_default(definer: &mut Definer<'_>, view: &mut Relation, name: &str, value
         None => None,
         Some(node) if definer.is_loading() => Some(definer.unbound(node)),
         Some(node) => {
-            let value = analyze_default(&mut definer.analyzer, column, node)?;
-            Some(StoredSql::expression(&Deparser::stored(definer.analyzer.catalog).expression(&value, Rows::None)?))
+            let analyze = |analyzer: &mut Analyzer<'_>, node: &Node| analyze_default(analyzer, column, node);
+            let value = analyze(&mut definer.analyzer, node)?;
+            Some(store_expression(definer.analyzer.catalog, &value, Rows::None, analyze)?)
         }
     };
     Ok(())

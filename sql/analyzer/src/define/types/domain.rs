@@ -11,17 +11,17 @@ use pg::{
         AlterDomainStmt, AlterDomainType as Action, ConstrType as C, Constraint, CreateDomainStmt, Node, RenameStmt,
     },
     catalog::*,
-    tree::{ExprKind, Var},
+    tree::{Expr, ExprKind, Var},
 };
 
 use crate::{
-    ExpressionScope, Place,
+    Analyzer, ExpressionScope, Place,
     define::{
         definer::{Definer, is_null},
         options::{duplicate, undefined, written_type, wrong_type},
         writer::{self, Writer, require_row},
     },
-    deparse::{Deparser, Rows, identifier},
+    deparse::{Deparser, Rows, identifier, store_expression},
     resolve::Coercion,
     syntax::{error_at, names, nodes, position, required},
 };
@@ -50,7 +50,15 @@ fn default(definer: &mut Definer<'_>, name: &str, domain: &Domain, node: &Node) 
         return Ok((!matches!(node, Node::A_Const(constant) if constant.isnull)).then(|| definer.unbound(node)));
     }
 
-    let analyzer = &mut definer.analyzer;
+    let analyze = |analyzer: &mut Analyzer<'_>, node: &Node| analyze_default(analyzer, name, domain, node);
+    let value = analyze(&mut definer.analyzer, node)?;
+    if is_null(&value) {
+        return Ok(None);
+    }
+    store_expression(definer.catalog(), &value, Rows::None, analyze).map(Some)
+}
+
+fn analyze_default(analyzer: &mut Analyzer<'_>, name: &str, domain: &Domain, node: &Node) -> Result<Expr> {
     let value = analyzer.expr(node, Place::ColumnDefault)?;
     let actual = value.ty;
     let value = analyzer.coerce(value, domain.base, domain.typmod, Coercion::Assignment, None)?;
@@ -64,11 +72,7 @@ fn default(definer: &mut Definer<'_>, name: &str, domain: &Domain, node: &Node) 
         .with_hint("You will need to rewrite or cast the expression.")
     })?;
     analyzer.assign_collations(&mut value)?;
-
-    if is_null(&value) {
-        return Ok(None);
-    }
-    definer.bound(&value).map(Some)
+    Ok(value)
 }
 
 /// Adds a CHECK or NOT NULL constraint to the domain with this name.
@@ -91,9 +95,11 @@ fn add_constraint(definer: &mut Definer<'_>, name: &str, domain: &mut Domain, co
     let check = match &constraint.raw_expr {
         Some(node) if definer.is_loading() => Some(definer.unbound(node)),
         Some(node) => {
-            let condition =
-                definer.analyzer.standalone(node, Place::DomainCheck, scope(definer.catalog(), domain), None);
-            Some(definer.bound(&condition.map_err(|error| error.with_position(None))?)?)
+            let scope = scope(definer.catalog(), domain);
+            let analyze =
+                |analyzer: &mut Analyzer<'_>, node: &Node| analyzer.standalone(node, Place::DomainCheck, scope, None);
+            let condition = analyze(&mut definer.analyzer, node).map_err(|error| error.with_position(None))?;
+            Some(store_expression(definer.catalog(), &condition, Rows::None, analyze)?)
         }
         None => None,
     };
