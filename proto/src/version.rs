@@ -45,6 +45,8 @@ pub enum Feature {
     UnaccentRules,
     /// A database that takes the cases of letters from its locale provider everywhere.
     ProviderCases,
+    /// A stored definition that names the fields of a whole row.
+    NamedRows,
     /// A table named [`UPGRADE_TEST_TABLE`]. It stands for a new format in the tests of rolling upgrades.
     UpgradeTest,
 }
@@ -59,6 +61,7 @@ impl Feature {
             | Feature::PastPrivilege
             | Feature::TableClaims
             | Feature::XidLogs
+            | Feature::NamedRows
             | Feature::ProviderCases
             | Feature::UnaccentRules => 9,
             Feature::UpgradeTest => NEXT_FOR_TESTS,
@@ -75,6 +78,7 @@ impl Feature {
             Feature::TableClaims => "keeping the past of single tables",
             Feature::XidLogs => "logs of transaction ids",
             Feature::UnaccentRules => "creating or updating the extension unaccent",
+            Feature::NamedRows => "keeping the fields of a whole row in a stored query",
             Feature::ProviderCases => "the cases of a locale provider",
             Feature::UpgradeTest => "the table that tests upgrades",
         }

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use analyzer::deparse::has_named_row;
 use pg::ObjectKind;
 use proto::version::{Feature, UPGRADE_TEST_TABLE};
 
@@ -121,6 +122,9 @@ impl CatalogChanges {
         }
         if self.put.iter().any(|table| table.name == UPGRADE_TEST_TABLE) {
             features.push(Feature::UpgradeTest);
+        }
+        if self.put_objects.iter().flat_map(|object| &object.statements).any(|text| has_named_row(text)) {
+            features.push(Feature::NamedRows);
         }
         if self.names_past_privilege() {
             features.push(Feature::PastPrivilege);
