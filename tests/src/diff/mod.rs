@@ -21,6 +21,8 @@
 //! later runs reuse the cached plan of the first. A unique SQL comment keeps each test case from reusing the plans of
 //! earlier cases.
 //!
+//! Some queries also run through a view, which shows their whole rows as JSON.
+//!
 //! If the answers differ, PostgreSQL runs the statement again with other planner settings. If one of those plans gives
 //! FlareDB's answer, it is not counted as a difference, but the summary lists the case.
 //!
@@ -46,6 +48,7 @@ mod servers;
 mod shrink;
 mod statement;
 mod tree;
+mod view;
 mod wire;
 
 pub use report::Report;

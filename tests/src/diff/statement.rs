@@ -9,10 +9,13 @@ use super::{
     schema::{Schema, Table},
     script::{BoundParameters, Line},
     tree::{Sort, Tree},
+    view::View,
 };
 
 /// The maximum nesting depth of conditions.
 const MAX_DEPTH: usize = 4;
+/// One of so many queries also runs through a view, whose definition costs as much as several queries.
+const VIEW_ODDS: usize = 3;
 
 /// How a statement's literal values are sent to the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +53,8 @@ pub struct Case {
     pub runs: Vec<usize>,
     /// For COPY … FROM: the COPY … TO that supplies its data.
     pub source: Option<String>,
+    /// The view through which the statement runs, if it is a query that does.
+    pub view: Option<View>,
 }
 
 impl Case {
@@ -58,16 +63,22 @@ impl Case {
     pub fn lines(&self, schema: &Schema, tag: &str) -> Vec<Line> {
         let mut lines = Vec::new();
         let table = self.writes.and_then(|name| schema.tables.iter().find(|table| table.name == name));
+        // Only a rollback takes back the view and the change of its table.
+        let own_block = Place::Block(Vec::new());
+        let place = if self.view.is_some() && self.place == Place::Autocommit { &own_block } else { &self.place };
         for &values in &self.runs {
             lines.extend(self.source.iter().map(Line::simple));
-            if let Place::Block(changes) = &self.place {
+            if let Place::Block(changes) = place {
                 let begin = std::iter::once("BEGIN").chain(changes.iter().map(String::as_str));
                 lines.push(Line::simple(begin.collect::<Vec<_>>().join("; ")));
             }
 
-            lines.push(self.statement(values, tag));
+            match &self.view {
+                Some(view) => lines.extend(view.lines(&self.tree.sql(values))),
+                None => lines.push(self.statement(values, tag)),
+            }
             lines.extend(table.map(|table| Line::simple(table.select())));
-            match (&self.place, table) {
+            match (place, table) {
                 (Place::Block(_), _) => lines.push(Line::simple("ROLLBACK")),
                 (Place::Autocommit, Some(table)) => lines.push(Line::simple(table.restore())),
                 (Place::Autocommit, None) => {}
@@ -86,8 +97,9 @@ impl Case {
     }
 }
 
-/// Generates a test: either a single statement, or a SELECT, a DELETE and an UPDATE with the same condition. `position`
-/// numbers the tests of one seed. Each test depends only on `seed` and `position`, so it can be replayed alone.
+/// Generates a test: either a single statement, or a SELECT, a DELETE and an UPDATE with the same condition. A query
+/// may run once more, through a view. `position` numbers the tests of one seed. Each test depends only on `seed` and
+/// `position`, so it can be replayed alone.
 pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(position + 1);
@@ -115,13 +127,18 @@ pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
             3..9 if writes.is_some() => Place::Block(vec![]),
             _ => Place::Autocommit,
         };
-        cases.push(Case { tree, writes, protocol, place, runs: vec![0, 1, 0], source: None });
+        cases.push(Case { tree, writes, protocol, place, runs: vec![0, 1, 0], source: None, view: None });
+    }
+
+    if cases[0].tree.sort == Sort::Query && generator.once_in(VIEW_ODDS) {
+        let view = Some(generator.view());
+        cases.push(Case { view, protocol: Protocol::Simple, runs: vec![0], ..cases[0].clone() });
     }
     cases
 }
 
 impl<'a> StatementGenerator<'a> {
-    fn pick_table(&mut self) -> &'a Table {
+    pub(super) fn pick_table(&mut self) -> &'a Table {
         let tables = &self.schema.tables;
         &tables[self.below(tables.len())]
     }
@@ -334,14 +351,14 @@ impl<'a> StatementGenerator<'a> {
         if self.once_in(2) {
             let query = self.random_query();
             let tree = Tree::form(Sort::Part, &format!("COPY ({{}}) TO STDOUT {options}"), [query]);
-            return Case { tree, writes: None, protocol, place: Place::Autocommit, runs, source: None };
+            return Case { tree, writes: None, protocol, place: Place::Autocommit, runs, source: None, view: None };
         }
 
         let table = self.pick_table().name;
         let tree = Tree::text(Sort::Part, format!("COPY {table} FROM STDIN {options}"));
         let place = Place::Block(vec![format!("DELETE FROM {table}")]);
         let source = Some(format!("COPY {table} TO STDOUT {options}"));
-        Case { tree, writes: Some(table), protocol, place, runs, source }
+        Case { tree, writes: Some(table), protocol, place, runs, source, view: None }
     }
 
     /// Generates the writes that a transaction block makes before the statement.
