@@ -139,6 +139,29 @@ async fn unaccent_waits_for_the_cluster_version_of_its_rules() {
     assert_eq!(refusal(&client, "CREATE EXTENSION unaccent").await, "55000");
 }
 
+/// A node of the previous release cannot read a whole row whose fields are not the columns of its source.
+#[tokio::test]
+async fn a_row_with_named_fields_waits_for_its_cluster_version() {
+    let mut cluster = Cluster::launch_with(1, &[&build_flag(OLDEST, OLDEST)], false);
+    cluster.wait_ready().await;
+    let setup = "CREATE TABLE c (id int); INSERT INTO c VALUES (7);
+                 CREATE VIEW v AS SELECT row_to_json(x)::text FROM (c JOIN c d ON c.id = d.id) x";
+    rows(&cluster.nodes()[0].connect().await.unwrap(), setup).await;
+
+    restart_as(&mut cluster, 0, &build_flag(OLDEST, LATEST)).await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    assert_eq!(refusal(&client, "ALTER TABLE c ADD secret text").await, "55000");
+
+    wait::until("the upgrade is finalized", READY_LIMIT, || async {
+        let answer = cluster.nodes()[0].ctl(&["cluster", "finalize-upgrade"])?;
+        ensure!(answer["cluster_version"] == LATEST, "PD knows no new build yet");
+        Ok(())
+    })
+    .await;
+    rows(&client, "ALTER TABLE c ADD secret text").await;
+    assert_eq!(rows(&client, "TABLE v").await, r#"{"id":7,"id":7}"#);
+}
+
 /// A node of the previous release knows no role `pg_read_past`, and neither makes nor checks the seal of a snapshot.
 #[tokio::test]
 async fn the_privilege_for_the_past_waits_for_its_cluster_version() {
