@@ -154,8 +154,8 @@ impl Tls {
         Ok(stream)
     }
 
-    /// Checks that other nodes will accept this node's certificate when they connect to `address`. The address is
-    /// remembered, so that renewed certificates get the same check.
+    /// Checks that other nodes will accept this node's certificate, both when they connect to `address` and when it
+    /// connects to them. The address is remembered, so that renewed certificates get the same check.
     pub fn serve_as_node(&self, address: &str) -> io::Result<()> {
         self.current().check_node(self.node_address.get_or_init(|| address.to_owned()))
     }
@@ -163,6 +163,12 @@ impl Tls {
     /// The subject of this side's current certificate.
     pub fn subject(&self) -> Option<Subject> {
         Subject::of(&self.current().chain[0])
+    }
+
+    /// Reads the files again, even if they have not changed: a certificate that was refused may have become valid.
+    pub fn reload(&self) {
+        self.current.lock().0.clear();
+        self.current();
     }
 
     fn reload_and_check(&self) -> io::Result<LoadedConfig> {
@@ -203,13 +209,18 @@ impl LoadedConfig {
             return Err(io::Error::other("it is that of a CA, and a node needs one without CA:TRUE"));
         }
 
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));
-        let verifier = verifier.build().map_err(io::Error::other)?;
+        let provider = Arc::new(ring::default_provider());
         let now = rustls::pki_types::UnixTime::now();
-        verifier
-            .verify_server_cert(&chain[0], &chain[1..], &server_name(address)?, &[], now)
-            .map(drop)
-            .map_err(|error| io::Error::other(refusals::unverified_node(&error)))
+        let refusal = |error| io::Error::other(refusals::unverified_node(&error));
+
+        let as_server = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone());
+        let as_server = as_server.build().map_err(io::Error::other)?;
+        as_server.verify_server_cert(&chain[0], &chain[1..], &server_name(address)?, &[], now).map_err(refusal)?;
+
+        let as_client = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider);
+        let as_client = as_client.build().map_err(io::Error::other)?;
+        as_client.verify_client_cert(&chain[0], &chain[1..], now).map_err(refusal)?;
+        Ok(())
     }
 }
 
@@ -291,6 +302,45 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_certificate_needs_both_usages_at_the_start_and_at_a_reload() {
+        use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+
+        let dir = tempfile::tempdir().unwrap();
+        let files = TlsFiles::in_dir(dir.path(), "node");
+        let mut authority = rcgen::CertificateParams::default();
+        authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let authority = rcgen::CertifiedIssuer::self_signed(authority, rcgen::KeyPair::generate().unwrap()).unwrap();
+        fs::write(dir.path().join("ca.crt"), authority.pem()).unwrap();
+
+        let key = rcgen::KeyPair::generate().unwrap();
+        fs::write(&files.key, key.serialize_pem()).unwrap();
+        let issue = |name: &str, usages: &[rcgen::ExtendedKeyUsagePurpose]| {
+            let mut node = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+            node.distinguished_name.push(rcgen::DnType::CommonName, name);
+            node.distinguished_name.push(rcgen::DnType::OrganizationalUnitName, "node");
+            node.extended_key_usages = usages.to_vec();
+            fs::write(&files.certificate, node.signed_by(&key, &authority).unwrap().pem()).unwrap();
+        };
+        let start = || {
+            let tls = Tls::open(files.clone()).unwrap();
+            tls.serve_as_node("localhost:1").map(|()| tls)
+        };
+
+        issue("first", &[ServerAuth, ClientAuth]);
+        let running = start().unwrap();
+        for usage in [ServerAuth, ClientAuth] {
+            issue("half", &[usage]);
+            assert!(start().unwrap_err().to_string().contains("both serverAuth and clientAuth"));
+            running.reload();
+            assert_eq!(running.subject().unwrap().name, "first");
+        }
+
+        issue("unrestricted", &[]);
+        running.reload();
+        assert_eq!(running.subject().unwrap().name, "unrestricted");
+    }
 
     #[test]
     fn files_that_cannot_be_used_are_named() {

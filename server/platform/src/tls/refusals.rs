@@ -64,6 +64,11 @@ pub(super) fn unverified_node(error: &Error) -> String {
         ) => "its signature cannot be verified: another CA of the same name has made it, or its algorithm is unsupported. \
               A CA's key must be RSA with 2048 bits or more, ECDSA with P-256 or P-384, or Ed25519, and its hash no SHA-1 or MD5"
             .to_owned(),
+        Error::InvalidCertificate(CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. }) => {
+            "a node is a server and a client of other nodes, so the extendedKeyUsage of its certificate, and of each \
+             intermediate CA that has one, must name both serverAuth and clientAuth"
+                .to_owned()
+        }
         _ => error.to_string(),
     }
 }
