@@ -12,7 +12,7 @@ use std::{
 use futures::TryFutureExt;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::io::AsyncWriteExt;
+use tokio::{io::AsyncWriteExt, time::timeout};
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
@@ -111,7 +111,7 @@ impl Channels {
             return Err(io::Error::other("the direct link to the node is down or slow"));
         }
 
-        let stream = self.routes.callees.connect(address).await?;
+        let stream = self.routes.callees.connect(&self.routes.resolver, address).await?;
         let descriptor = stream.as_fd().try_clone_to_owned()?;
         let expected = &self.routes.expected_peers;
         let socket = handshake(Box::new(stream), address, Some(SESSION_MARKER), expected, self.tls.as_deref()).await?;
@@ -161,12 +161,12 @@ async fn connect(
     let connecting = async {
         let socket: Box<dyn Socket> = match &route.relay {
             Some(relay) => relay::connect(relay, &address, tls, routes.callees).await?,
-            None => Box::new(routes.callees.connect(&address).await?),
+            None => Box::new(routes.callees.connect(&routes.resolver, &address).await?),
         };
-        handshake(socket, &address, marker, &expected, tls).await
+        timeout(CONNECT_TIMEOUT, handshake(socket, &address, marker, &expected, tls)).await?
     };
 
-    let socket = tokio::time::timeout(CONNECT_TIMEOUT, route.end.run_until_cancelled(connecting)).await?;
+    let socket = route.end.run_until_cancelled(connecting).await;
     Ok(RoutedSocket::new(socket.ok_or_else(relay::route_changed_error)??, route))
 }
 
@@ -250,6 +250,20 @@ mod tests {
             let status = client.cluster_status(ClusterStatusRequest {}).await.unwrap_err();
             assert!(was_never_sent(&status), "{status:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_lookup_may_take_longer_than_a_connect_and_is_not_needed_again() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (resolver, answers) = crate::resolver::tests::scripted();
+        let routes = Arc::new(Routes::default().resolved_by(resolver));
+        let connect = || connect("db:1".to_owned(), Some(FRAMES_MARKER), Arc::default(), None, routes.clone());
+
+        let mut first = Box::pin(connect());
+        assert!(timeout(CONNECT_TIMEOUT + CONNECT_TIMEOUT / 10, &mut first).await.is_err(), "it waits for the lookup");
+        answers.send(Ok(vec![listener.local_addr().unwrap()])).unwrap();
+        assert!(first.await.is_ok());
+        assert!(connect().await.is_ok(), "while the next lookup hangs");
     }
 
     #[tokio::test]

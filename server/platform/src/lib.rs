@@ -8,6 +8,7 @@
 //!                                    tcp, tls            a connection's state; certificates and their roles
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
 //!                                    socket, relay       a socket to a node: direct, or through a third node
+//!                                    resolver            the addresses of a name, with its last answer
 //!                                    peer_check          whether a socket has reached the store that was meant
 //!                                    port_secret         what a node without certificates demands of its callers
 //!                                    preauth_limit       the limit on connections that have not logged in
@@ -30,6 +31,7 @@ pub mod peer_check;
 pub mod port_secret;
 pub mod preauth_limit;
 pub mod relay;
+pub mod resolver;
 pub mod socket;
 pub mod tcp;
 pub mod telemetry;

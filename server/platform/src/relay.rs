@@ -21,6 +21,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
+    net::TcpStream,
     time::timeout,
 };
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -28,6 +29,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use crate::{
     peer_check::{ExpectedPeers, Peer},
     port_secret::Callees,
+    resolver::Resolver,
     socket::{CONNECT_TIMEOUT, Socket, tls_handshake},
     tls::Tls,
 };
@@ -55,12 +57,18 @@ pub struct Routes {
     by_address: Mutex<HashMap<String, Route>>,
     pub(crate) expected_peers: Arc<ExpectedPeers>,
     pub(crate) callees: Callees,
+    pub(crate) resolver: Resolver,
 }
 
 impl Routes {
     /// Creates direct routes, whose connections fail unless they reach one of `callees`.
     pub fn to(callees: Callees) -> Routes {
         Routes { callees, ..Routes::default() }
+    }
+
+    /// Makes the direct routes find the addresses of names through `resolver`.
+    pub fn resolved_by(self, resolver: Resolver) -> Routes {
+        Routes { resolver, ..self }
     }
 
     /// Makes each new connection fail unless it reaches one of the stores that `lookup` returns for its address.
@@ -72,6 +80,7 @@ impl Routes {
     /// Returns routes that expect the same stores as these, but do not follow their relays.
     pub fn direct(&self) -> Routes {
         Routes { expected_peers: self.expected_peers.clone(), ..Routes::to(self.callees) }
+            .resolved_by(self.resolver.clone())
     }
 
     /// Breaks the open connections to `address`. New ones take the same route.
@@ -160,7 +169,16 @@ impl AsyncWrite for RoutedSocket {
 /// Opens a connection to the gRPC port at `target` through the node at `relay`. `tls` secures the way to the relay; the
 /// caller adds its handshake with the target. Fails if the relay refuses or cannot reach the target.
 pub async fn connect(relay: &str, target: &str, tls: Option<&Tls>, callees: Callees) -> io::Result<Box<dyn Socket>> {
-    let mut stream = callees.connect(relay).await?;
+    let stream = callees.connect(&Resolver::default(), relay).await?;
+    timeout(CONNECT_TIMEOUT, ask_for_target(stream, relay, target, tls)).await?
+}
+
+async fn ask_for_target(
+    mut stream: TcpStream,
+    relay: &str,
+    target: &str,
+    tls: Option<&Tls>,
+) -> io::Result<Box<dyn Socket>> {
     stream.write_u8(MARKER).await?;
     let mut socket = tls_handshake(Box::new(stream), relay, tls).await?;
 
@@ -177,17 +195,17 @@ pub async fn connect(relay: &str, target: &str, tls: Option<&Tls>, callees: Call
 /// Serves a connection from [`connect`], after its [`MARKER`] and TLS handshake, until either side closes it. Fails if
 /// `is_store` refuses the target's address.
 pub async fn serve(mut caller: Box<dyn Socket>, callees: Callees, is_store: impl Fn(&str) -> bool) -> io::Result<()> {
-    let connecting = async {
+    let reading = async {
         let mut target = vec![0; usize::from(caller.read_u16().await?)];
         caller.read_exact(&mut target).await?;
-        let target = String::from_utf8(target).ok().filter(|target| is_store(target));
-
-        let stream = callees.connect(&target.ok_or_else(|| io::Error::other("the target is no store"))?).await?;
-        caller.write_u8(MARKER).await?;
-        caller.flush().await?;
-        Ok::<_, io::Error>(stream)
+        Ok::<_, io::Error>(target)
     };
-    let (from_target, to_target) = timeout(CONNECT_TIMEOUT, connecting).await??.into_split();
+    let target = String::from_utf8(timeout(CONNECT_TIMEOUT, reading).await??).ok().filter(|target| is_store(target));
+    let target = target.ok_or_else(|| io::Error::other("the target is no store"))?;
+
+    let (from_target, to_target) = callees.connect(&Resolver::default(), &target).await?.into_split();
+    caller.write_u8(MARKER).await?;
+    caller.flush().await?;
 
     let (from_caller, to_caller) = tokio::io::split(caller);
     tokio::select! {

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use catalog::error::{SqlError, SqlResult};
 use futures::{StreamExt, stream::FuturesUnordered};
+use platform::{resolver::Resolver, socket::connect_tcp};
 use postgres_protocol::{
     authentication::{
         md5_hash,
@@ -16,7 +17,7 @@ use rustix::net::sockopt;
 use sha2::{Digest, Sha256, Sha384, Sha512};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpStream, UnixStream},
+    net::UnixStream,
 };
 use tokio_postgres::{
     Config,
@@ -156,10 +157,11 @@ impl HostCandidate<'_> {
             }
         };
 
-        let mut socket = TcpStream::connect((self.address.as_deref().unwrap_or(name), self.port))
-            .await
-            .map_err(connection_failure)?;
-        socket.set_nodelay(true).map_err(connection_failure)?;
+        let host = self.address.as_deref().unwrap_or(name);
+        let address =
+            if host.contains(':') { format!("[{host}]:{}", self.port) } else { format!("{host}:{}", self.port) };
+        let limit = self.config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
+        let mut socket = connect_tcp(&Resolver::default(), &address, limit).await.map_err(connection_failure)?;
         if self.config.get_keepalives() {
             let idle = self.config.get_keepalives_idle().min(KEEPALIVE.0);
             let interval =

@@ -28,10 +28,13 @@ use std::{
 };
 
 use anyhow::Context;
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time::timeout};
 
 use self::token::Token;
-use crate::socket::connect_tcp;
+use crate::{
+    resolver::Resolver,
+    socket::{CONNECT_TIMEOUT, connect_first, connect_tcp},
+};
 
 /// The name of the secret's file in a data directory.
 pub const SECRET_FILE: &str = "SECRET";
@@ -95,16 +98,16 @@ pub enum Callees {
 
 impl Callees {
     /// Connects to the gRPC port at `address`, and proves its secret if it has one. Fails with `PermissionDenied` if
-    /// that cannot be done, or if the callee is not one of these.
-    pub(crate) async fn connect(self, address: &str) -> io::Result<TcpStream> {
-        let mut stream = connect_tcp(address).await?;
+    /// that cannot be done, or if the callee is not one of these. Each step has its own time limit.
+    pub(crate) async fn connect(self, resolver: &Resolver, address: &str) -> io::Result<TcpStream> {
+        let mut stream = connect_tcp(resolver, address, CONNECT_TIMEOUT).await?;
         let callee = stream.peer_addr()?;
         // A node with a secret listens only on loopback.
         let may_have_secret = callee.ip().to_canonical().is_loopback();
         if self == Callees::Unasked || (self == Callees::Anybody && !may_have_secret) {
             return Ok(stream);
         }
-        if handshake::prove(&mut stream, callee, self).await? {
+        if timeout(CONNECT_TIMEOUT, handshake::prove(&mut stream, callee, self)).await?? {
             return Ok(stream);
         }
 
@@ -113,7 +116,7 @@ impl Callees {
         if self == Callees::OwnUser && !socket_owner::is_own_listener(callee)? {
             return Err(denied(format!("the program at {callee} is not of this node's user: {OTHER_USERS_ADVICE}")));
         }
-        connect_tcp(callee).await
+        connect_first(&[callee], CONNECT_TIMEOUT).await
     }
 }
 

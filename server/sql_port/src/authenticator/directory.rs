@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use gateway::login::provider::{Ldap as LdapOptions, LdapLookup, LdapScope};
-use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, dn_escape, ldap_escape};
-use platform::{clock::on_thread, tls::client_with_system_roots};
+use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, StdStream, dn_escape, ldap_escape};
+use platform::{clock::on_thread, resolver::Resolver, socket::connect_tcp, tls::client_with_system_roots};
 use tokio::time::timeout;
 
 use super::verdict::Failure;
 
-/// The time limit for connecting to one server, after which the next is tried.
+/// The time limit for connecting to one address of a server, and for its handshake. Then the next server is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time limit for the whole check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
@@ -41,7 +41,19 @@ pub(super) async fn authenticate(options: &LdapOptions, user: &str, password: &s
 async fn connect(options: &LdapOptions) -> Result<(LdapConnAsync, Ldap), Failure> {
     let mut errors = Vec::new();
     for url in &options.urls {
-        let mut settings = LdapConnSettings::new().set_conn_timeout(CONNECT_TIMEOUT).set_starttls(options.start_tls);
+        // Each of these URLs is SCHEME://HOST:PORT.
+        let address = url.rsplit('/').next().unwrap_or_default();
+        let connected = connect_tcp(&Resolver::default(), address, CONNECT_TIMEOUT).await;
+        let stream = match connected.and_then(|stream| stream.into_std()) {
+            Ok(stream) => StdStream::Tcp(stream),
+            Err(error) => {
+                errors.push(format!("{url}: {error}"));
+                continue;
+            }
+        };
+
+        let settings = LdapConnSettings::new().set_std_stream(stream);
+        let mut settings = settings.set_conn_timeout(CONNECT_TIMEOUT).set_starttls(options.start_tls);
         if options.start_tls || url.starts_with("ldaps:") {
             // The crate would read the roots once for the process, and trust none if one of their files is bad.
             let tls = on_thread(client_with_system_roots).await;

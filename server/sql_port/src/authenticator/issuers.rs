@@ -140,8 +140,23 @@ async fn refresh(issuer: String, key_set: watch::Sender<KeySet>, clock: impl Clo
     }
 }
 
+/// Gives the HTTP client the node's resolver, whose answers outlast a fetch that has timed out.
+struct NodeResolver;
+
+impl reqwest::dns::Resolve for NodeResolver {
+    fn resolve(&self, name: reqwest::dns::Name) -> reqwest::dns::Resolving {
+        // The client replaces the port 0 with that of the URL.
+        let address = format!("{}:0", name.as_str());
+        Box::pin(async move {
+            let addresses = platform::resolver::Resolver::default().resolve(&address).await?;
+            Ok(Box::new(addresses.into_iter()) as reqwest::dns::Addrs)
+        })
+    }
+}
+
 async fn fetch_keys(issuer: &str) -> Result<Vec<PublicKey>, FetchError> {
     let builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
+    let builder = builder.dns_resolver(std::sync::Arc::new(NodeResolver));
     let builder = if issuer.starts_with("https://") { builder.https_only(true) } else { builder.no_proxy() };
     // Building a client reads the system's root certificates from disk.
     let client = on_thread(move || builder.build()).await?;
