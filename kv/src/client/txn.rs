@@ -156,6 +156,7 @@ pub(crate) struct SharedTxnState {
     writer_id: AtomicU64,
     /// The number of results of [`Txn::next_serial`] so far.
     issued_serials: AtomicU64,
+    pub(super) commit_gate: super::commit::gate::CommitGate,
     pub(super) untimestamped_read_counts_by_store: Arc<UntimestampedReadCounts>,
     pub(crate) started_at: Instant,
     read_only: bool,
@@ -302,6 +303,7 @@ impl Txn {
             first_snapshot_ts: start_ts.0.into(),
             writer_id: start_ts.0.into(),
             issued_serials: AtomicU64::new(0),
+            commit_gate: Default::default(),
             read_only: read_counts.is_none(),
             untimestamped_read_counts_by_store: read_counts.unwrap_or_default(),
             started_at,

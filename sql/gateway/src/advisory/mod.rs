@@ -269,6 +269,13 @@ impl SessionAdvisoryLocks {
         self.release_in_background(released);
     }
 
+    /// Makes all later releases and requests wait for `event`.
+    pub fn defer_releases(&self, event: BoxFuture<'static, ()>) {
+        let mut state = self.state.lock();
+        let previous_task = futures::future::OptionFuture::from(state.release_task.take());
+        state.release_task = Some(previous_task.then(|_| event).boxed().shared());
+    }
+
     /// Waits until the background task that releases this session's advisory locks has finished.
     pub async fn freed(&self) {
         let freeing = self.state.lock().release_task.clone();

@@ -455,6 +455,13 @@ impl TableLocks {
         state.held_locks.split_off(place).into_iter().map(|(table, _)| table).collect()
     }
 
+    /// Makes all later releases and requests wait for `event`.
+    pub fn defer_releases(&self, event: BoxFuture<'static, ()>) {
+        let mut state = self.state.lock();
+        let previous_task = futures::future::OptionFuture::from(state.release_task.take());
+        state.release_task = Some(previous_task.then(|_| event).boxed().shared());
+    }
+
     /// Waits until the background task that releases this session's table locks has finished.
     pub async fn left(&self) {
         let leaving = self.state.lock().release_task.clone();

@@ -86,7 +86,7 @@ impl Session {
             self.commit().await?;
         } else {
             self.rollback();
-            Box::pin(self.transaction.wait_until_aborted_locks_released(&self.backend)).await;
+            Box::pin(self.await_rollback()).await;
         }
 
         if let Some(modes) = chained_modes {
