@@ -170,6 +170,12 @@ impl SchemaFence {
         state.committing = true;
         Ok(())
     }
+    /// Takes over the table locks of the committing transaction of `other`, whose session waits for it no longer.
+    pub fn take_over_commit(&self, other: &SchemaFence) {
+        let table_locks = other.state.lock().table_locks.clone();
+        self.begins(other.start_ts.load(Ordering::Relaxed));
+        *self.state.lock() = State { table_locks, committing: true, ..State::default() };
+    }
     /// Clears the record of the tables in use, at the end of a transaction.
     pub fn end(&self) {
         let mut state = self.state.lock();

@@ -52,6 +52,22 @@ impl StatementGuard {
         self.run_after_memory_wait(self.cancel.memory().is_due(0).then(|| self.await_memory(0)), work)
     }
 
+    /// Awaits an answer of the cluster. Fails on a cancel, a timeout or termination, but only while it has to wait.
+    pub async fn wait_for<T, E: Into<SqlError>>(self, answer: impl Future<Output = Result<T, E>>) -> SqlResult<T> {
+        let timeout = async {
+            match self.deadline {
+                Some(deadline) => self.clock.sleep(deadline.since(self.clock.now())).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = answer => answer.map_err(Into::into),
+            error = self.cancel.cancelled() => Err(error),
+            () = timeout => Err(statement_timeout_error()),
+        }
+    }
+
     fn run_after_memory_wait<T, F>(
         &self,
         mut wait: Option<MemoryWait>,
@@ -162,8 +178,14 @@ impl Drop for WaitEventGuard<'_> {
     }
 }
 
-fn statement_timeout_error() -> SqlError {
+/// Returns the error 57014 of `statement_timeout`.
+pub fn statement_timeout_error() -> SqlError {
     SqlError::new(SqlState::QUERY_CANCELED, "canceling statement due to statement timeout")
+}
+
+/// Returns the fatal error 25P04 of `transaction_timeout`.
+pub fn transaction_timeout_error() -> SqlError {
+    SqlError::new(SqlState("25P04"), "terminating connection due to transaction timeout").fatal()
 }
 
 #[derive(Debug, Default)]
@@ -175,8 +197,8 @@ struct CancelState {
     memory: Account,
     /// The resource (CPU or memory) that the statement is waiting for, as the integer value of an [`AdmissionWait`].
     admission_wait: AtomicI32,
-    /// Set while the timer of `transaction_timeout` runs. Dropping the sender stops it.
-    transaction_timer: Mutex<Option<oneshot::Sender<()>>>,
+    /// Set while the timer of `transaction_timeout` runs, with the time at which it expires. Dropping the sender stops it.
+    transaction_timer: Mutex<Option<(Instant, oneshot::Sender<()>)>>,
 }
 
 impl CancelToken {
@@ -217,17 +239,20 @@ impl CancelToken {
             Some(timeout) => {
                 let (sender, stopped) = oneshot::channel::<()>();
                 let expired = config.clock.sleep(timeout);
-                *timer = Some(sender);
+                *timer = Some((config.clock.now() + timeout, sender));
 
                 let cancel = self.clone();
                 config.spawn.spawn(Box::pin(async move {
                     if let Either::Right(_) = select(stopped, expired).await {
-                        let message = "terminating connection due to transaction timeout";
-                        cancel.terminate(SqlError::new(SqlState("25P04"), message).fatal());
+                        cancel.terminate(transaction_timeout_error());
                     }
                 }));
             }
         }
+    }
+    /// Stops the timer of `transaction_timeout`. Returns when it would have expired, if it was running.
+    pub fn stop_transaction_timer(&self) -> Option<Instant> {
+        self.0.transaction_timer.lock().take().map(|(deadline, _)| deadline)
     }
     /// Terminates the session with 08006, because its client is gone.
     pub fn lose_client(&self) {

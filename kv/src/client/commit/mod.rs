@@ -1,6 +1,7 @@
 //! Does the I/O for the `Committer` state machine: sends its requests, waits for responses, and sleeps between retries.
 
 pub mod committer;
+pub mod gate;
 pub(super) mod history;
 pub(super) mod spill;
 mod txn_end;
@@ -28,7 +29,10 @@ use proto::{
     },
 };
 
-use self::committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState, SendId};
+use self::{
+    committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState, SendId},
+    gate::CommitGate,
+};
 use super::{
     COMMIT_MEMORY, Client, Route, UntimestampedReadCounts,
     backoff::{Backoff, LARGE_WRITE_KEYS, timeout_for_attempt, write_timeout},
@@ -81,6 +85,7 @@ pub(crate) struct CommitParams {
     /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
     /// `mutations` has only the primary.
     pub(crate) has_spilled: bool,
+    pub(crate) gate: CommitGate,
 }
 
 impl CommitParams {
@@ -554,7 +559,13 @@ impl CommitDriver {
             ..PrewriteRequest::default()
         };
 
+        let may_decide = protocol != Protocol::TwoPc;
+        self.pass_gate(may_decide)?;
         let attempt = self.params.client.send_once(&route, Body::Prewrite(request), timeout, deadline).await;
+        if may_decide && has_written_nothing(&attempt) {
+            self.params.gate.record_no_effect();
+        }
+
         let reply = match self.reply_or_retry_event(id, attempt)? {
             Ok(reply) => reply,
             Err(event) => return Ok(event),
@@ -564,6 +575,10 @@ impl CommitDriver {
             return Err(unexpected_response_error("prewrite"));
         };
         self.event_for_prewrite_response(id, response, is_async, !reads.is_empty(), deadline).await
+    }
+
+    fn pass_gate(&self, may_decide: bool) -> Result<(), Error> {
+        if may_decide { self.params.gate.pass() } else { self.params.gate.check_open() }
     }
 
     /// Returns the event for the response to a prewrite. `has_reads` is true if it was to validate reads too.
@@ -630,7 +645,12 @@ impl CommitDriver {
 
         assert!(run.start == 0, "the request that decides the commit has the primary");
         let body = Body::Commit(self.commit_request(&run, commit_ts));
+        self.params.gate.pass()?;
         let attempt = self.params.client.send_once(&route, body, timeout, deadline).await;
+        if has_written_nothing(&attempt) {
+            self.params.gate.record_no_effect();
+        }
+
         let reply = match self.reply_or_retry_event(id, attempt)? {
             Ok(reply) => reply,
             Err(event) => return Ok(event),
@@ -815,6 +835,21 @@ impl CommitDriver {
             tracing::debug!(start_ts = %self.params.start_ts, %error, "heartbeat of a transaction failed");
         }
         None
+    }
+}
+
+/// Returns whether an attempt to prewrite or to commit was certainly not executed, or was refused.
+fn has_written_nothing(attempt: &AttemptOutcome) -> bool {
+    match attempt {
+        AttemptOutcome::Again { .. } | AttemptOutcome::Failed(_) => true,
+        AttemptOutcome::Lost(_) => false,
+        AttemptOutcome::Answer(reply) => match &reply.response.body {
+            Some(kv_response::Body::Prewrite(response)) => {
+                response.one_pc_commit_ts == 0 && !response.errors.is_empty()
+            }
+            Some(kv_response::Body::Commit(response)) => response.error.is_some(),
+            _ => false,
+        },
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     Error,
     client::{
         CommitOptions, CommitTsFloor, LockRelease, Txn, buffer,
-        commit::{self, CommitParams, SerializableReads, spill::SpillState},
+        commit::{self, CommitParams, SerializableReads, gate::CommitGate, spill::SpillState},
         locks::held_locks::{DowngradeRequest, HeldRowLocks, LockToVerify},
         serializable::tracked_reads::TrackedReads,
         speculation::single_row::SpeculativeRead,
@@ -129,6 +129,11 @@ impl Txn {
             }
         }
         outcome
+    }
+
+    /// Returns the gate through which another task can interrupt the transaction's commit or its preparation.
+    pub fn commit_gate(&self) -> &CommitGate {
+        &self.inner.commit_gate
     }
 
     /// Ends the transaction, and moves its writes, locks and reads out. Fails if it has already ended.
@@ -291,6 +296,7 @@ impl Txn {
             reads,
             untimestamped_read_counts_by_store: self.inner.untimestamped_read_counts_by_store.clone(),
             has_spilled: false,
+            gate: self.commit_gate().clone(),
         }
     }
 

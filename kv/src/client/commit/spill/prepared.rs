@@ -30,7 +30,7 @@ use crate::{
     Client, Error, Txn,
     client::{
         buffer::NEWEST_GENERATION,
-        commit::SerializableReads,
+        commit::{SerializableReads, gate::CommitGate},
         locks::resolver::TxnOutcome,
         read::{unexpected_key_error, unexpected_response_error},
         route::Deadline,
@@ -84,6 +84,7 @@ pub struct PreparingTxn {
     txn_info: PreparedTxn,
     spill_state: SpillState,
     reads: SerializableReads,
+    gate: CommitGate,
 }
 
 impl Txn {
@@ -140,7 +141,7 @@ impl Txn {
             lock_ranges,
             reads: is_serializable.then(|| reads.spans.clone()),
         };
-        Ok(PreparingTxn { txn_info: prepared, spill_state: spilled, reads })
+        Ok(PreparingTxn { txn_info: prepared, spill_state: spilled, reads, gate: self.commit_gate().clone() })
     }
 
     /// Returns ranges that cover the written and the locked keys. Keys in memory get one range for each region, so that
@@ -229,6 +230,7 @@ impl PreparingTxn {
                     ttl_ms: PREPARED_TTL_MS,
                 })
             };
+            self.gate.pass()?;
             let result = client.call(primary, client.new_operation_deadline(), request).await;
             let (_, reply) = result.map_err(|error| Error::CommitUnknown(error.to_string()))?;
             match reply.response.body {

@@ -1,6 +1,6 @@
 //! A statement's use of its transaction: opening it, taking its snapshot, and reading through it.
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
 use catalog::{
     error::{SqlError, SqlResult},
@@ -83,7 +83,9 @@ impl TransactionAccess<'_> {
             // The transaction has only taken locks so far. Take its snapshot now, so that it sees the commits of the
             // transactions that it waited for.
             Isolation::RepeatableRead | Isolation::Serializable if was_only_for_locks => {
-                Ok(open.txn.insert(txn.with_late_snapshot().await?).clone())
+                let guard = self.guard();
+                let txn = guard.wait_for(txn.with_late_snapshot()).await?;
+                Ok(self.get_or_begin_transaction()?.txn.insert(txn).clone())
             }
             Isolation::RepeatableRead | Isolation::Serializable => Ok(txn.joining_speculation()),
         }
@@ -110,13 +112,19 @@ impl TransactionAccess<'_> {
             return Ok(txn.clone());
         }
 
-        let txn = match open.isolation {
-            Isolation::ReadCommitted if open.first_snapshot == FirstSnapshot::InBackground => {
-                client.begin_without_waiting().await?
+        let isolation = open.isolation;
+        let is_in_background = open.first_snapshot == FirstSnapshot::InBackground;
+        let beginning = async {
+            match isolation {
+                Isolation::ReadCommitted if is_in_background => client.begin_without_waiting().await,
+                Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => {
+                    client.begin().await
+                }
+                Isolation::Serializable => client.begin_serializable().await,
             }
-            Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
-            Isolation::Serializable => client.begin_serializable().await?,
         };
+        let guard = self.guard();
+        let txn = guard.wait_for(pin!(beginning)).await?;
 
         self.attach_kv_txn(&txn)?;
         Ok(txn)
@@ -212,7 +220,8 @@ impl TransactionAccess<'_> {
         let loaded_ts = match pending.loaded_ts.get() {
             Some(loaded_ts) => *loaded_ts,
             None => {
-                let now = self.gateway.client().timestamp().await?;
+                let guard = self.guard();
+                let now = guard.wait_for(self.gateway.client().timestamp()).await?;
                 *pending.loaded_ts.get_or_init(|| now)
             }
         };
@@ -225,7 +234,8 @@ impl TransactionAccess<'_> {
         let reader = self.reader().await?.at_fresh_snapshot();
 
         let catalog = self.snapshot();
-        let read_ts = reader.main().read_ts().await?;
+        let guard = self.guard();
+        let read_ts = guard.wait_for(reader.main().read_ts()).await?;
         if tables.iter().any(|id| read_ts < catalog.usable_from(*id)) {
             return Err(SqlError::serialization("A table was changed since the transaction began."));
         }

@@ -4,6 +4,7 @@ mod access;
 mod access_mode;
 mod admission;
 pub(crate) mod as_of;
+mod commit_wait;
 mod constraints;
 mod control;
 mod old_snapshot;
@@ -40,7 +41,7 @@ use ddl::PendingDdl;
 use executor::{LocatorKeys, plan_cache::CachedQuery};
 use futures::{
     FutureExt,
-    future::{BoxFuture, Either, select},
+    future::{BoxFuture, select},
 };
 use gateway::{Gateway, backend::Backend, notify, prepared::PreparedTransactions, table_locks::TableLocks};
 use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
@@ -58,6 +59,7 @@ use table::{
     },
 };
 
+use self::commit_wait::{CommitWait, is_interruption};
 use super::{
     Session, TransactionAccess, TransactionStatus,
     functions::{cumulative_statistics::CumulativeStatistics, origins::record_origin_progress_in_txn},
@@ -525,9 +527,24 @@ impl Session {
         };
 
         // The client may tell another session of the commit, which must then find the locks free.
-        self.backend.advisory.freed().await;
-        self.transaction.tables.left().await;
+        if !outcome.as_ref().is_err_and(is_interruption) {
+            let wait = CommitWait::new(self.guard());
+            let advisory = &self.backend.advisory;
+            let tables = &self.transaction.tables;
+            let releases = async move {
+                advisory.freed().await;
+                tables.left().await;
+            };
+            // An interrupt ends only the wait, and leaves the outcome as it is.
+            let _ = wait.run(releases).await;
+        }
         outcome
+    }
+
+    /// Waits until the locks of an aborted transaction are free, or until the statement is interrupted.
+    pub(super) async fn await_rollback(&mut self) {
+        let wait = CommitWait::new(self.guard());
+        let _ = wait.run(self.transaction.wait_until_aborted_locks_released(&self.backend)).await;
     }
 
     /// Runs the deferred checks and ON COMMIT actions, and commits the transaction with its notifications.
@@ -594,13 +611,13 @@ impl Session {
         }
         let explicit = open.explicit;
         // Schema changes need a KV transaction, even if no statement has begun one.
-        let txn = match (&open.txn, &pending) {
-            (Some(txn), _) => Some(txn.clone()),
-            (None, Some(_)) => match self.gateway.client().begin().await {
+        let txn = match (open.txn.clone(), &pending) {
+            (Some(txn), _) => Some(txn),
+            (None, Some(_)) => match Box::pin(self.begin_for_commit()).await {
                 Ok(txn) => Some(txn),
                 Err(error) => {
                     self.clean_up_after_abort(pending, None);
-                    return Err(error.into());
+                    return Err(error);
                 }
             },
             (None, None) => None,
@@ -613,7 +630,6 @@ impl Session {
         // Other sessions wait for this transaction's table locks by queueing on row locks. Hold those row locks beyond
         // the commit, so that the waiters see the schema change before they proceed.
         let queues = self.transaction.tables.detach(&txn);
-        self.backend.cancel.set_transaction_timer(None, self.gateway.config());
 
         let local_changes = pending.as_mut().and_then(|pending| self.take_temporary_changes(&txn, pending));
         let result = self.transaction().commit_kv_txn(&txn, pending.as_ref(), explicit).await;
@@ -626,8 +642,8 @@ impl Session {
                 let is_published = match (version, pending) {
                     (Some(version), Some(pending)) => {
                         let publishing = publish_schema_change(Arc::clone(&self.gateway), version, pending).boxed();
-                        let deadline = self.statement_deadline;
-                        Box::pin(wait_for_publication(&self.gateway, &mut self.outbox, publishing, deadline)).await
+                        let wait = CommitWait::new(self.guard()).with_patience(MIN_PUBLICATION_WAIT);
+                        Box::pin(wait_for_publication(&self.gateway, &mut self.outbox, publishing, wait)).await
                     }
                     (None, Some(pending)) => {
                         // The changes concern only this session, or have undone each other.
@@ -659,6 +675,11 @@ impl Session {
                 Err(if may_have_committed && changes_layer { error.fatal() } else { error })
             }
         }
+    }
+
+    async fn begin_for_commit(&mut self) -> SqlResult<Txn> {
+        let wait = CommitWait::new(self.guard());
+        Ok(wait.run(self.gateway.client().begin()).await??)
     }
 
     /// Sets the session's time, also that of its open transaction, in microseconds since 1970 UTC. From then on it
@@ -815,18 +836,36 @@ impl TransactionAccess<'_> {
         pending: Option<&PendingDdl>,
         explicit: bool,
     ) -> SqlResult<Option<Version>> {
+        let wait = CommitWait::for_commit(self.guard(), txn);
+        let written = wait.run(self.write_before_commit(txn, pending)).await.flatten();
+        // If the commit is refused at this point, roll back explicitly to release the transaction's row locks.
+        let version = written.inspect_err(|_| txn.rollback())?;
+
+        let options = self.commit_options(pending, explicit);
+        let committing = txn.clone();
+        let xid = self.backend.running_xid();
+        let commit = async move {
+            match xid {
+                Some(xid) => xid.commit(&committing, options).await,
+                None => committing.commit(options).await,
+            }
+        };
+        self.await_decision(&wait, txn, commit.boxed(), |access, error| access.view().to_sql_error(error)).await?;
+        Ok(version)
+    }
+
+    /// Makes the last checks of `txn`, and adds its last writes. Returns the new catalog version, if there is one.
+    async fn write_before_commit(&mut self, txn: &Txn, pending: Option<&PendingDdl>) -> SqlResult<Option<Version>> {
         // Wait for any table lock release that an earlier ROLLBACK TO has started in the background.
         self.transaction.tables.left().await;
-        // If the commit is refused at this point, roll back explicitly to release the transaction's row locks.
-        self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
+        self.transaction.fence.begin_commit()?;
 
         if let Some(pending) = pending {
-            Box::pin(self.discard_rows_of_dropped_tables(txn, pending)).await.inspect_err(|_| txn.rollback())?;
+            Box::pin(self.discard_rows_of_dropped_tables(txn, pending)).await?;
         }
 
         // The transaction may have begun before the restore that has made this cluster a standby.
         if self.catalog.is_standby() && txn.write_count() > 0 {
-            txn.rollback();
             return Err(SqlError::during_recovery("COMMIT"));
         }
 
@@ -842,12 +881,12 @@ impl TransactionAccess<'_> {
                 }
                 gateway.write_catalog(txn, changes, Some(tables.held())).await
             };
-            version = Some(Box::pin(write_catalog).await.inspect_err(|_| txn.rollback())?);
+            version = Some(Box::pin(write_catalog).await?);
         }
 
         // Complete the record of changes for logical decoding, which commits with them.
         if let Some(recorder) = ChangeRecorder::of(txn) {
-            recorder.finish(txn, &self.catalog.of(self.backend.database.id)).inspect_err(|_| txn.rollback())?;
+            recorder.finish(txn, &self.catalog.of(self.backend.database.id))?;
         }
 
         // Conflicts are detected by key. A schema change affects readers of other keys too, so the transaction may not
@@ -857,10 +896,14 @@ impl TransactionAccess<'_> {
                 txn.keep_commit_order();
             }
             if !PreparedTransactions::admits_serializable(&self.transaction.fence) {
-                Box::pin(self.check_prepared_read_conflicts(txn)).await.inspect_err(|_| txn.rollback())?;
+                Box::pin(self.check_prepared_read_conflicts(txn)).await?;
             }
         }
+        Ok(version)
+    }
 
+    /// Returns the bounds of the commit timestamp.
+    fn commit_options(&self, pending: Option<&PendingDdl>, explicit: bool) -> CommitOptions {
         // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
         // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD. The same holds for the
         // time at which a dropped note says that its object still existed.
@@ -875,15 +918,7 @@ impl TransactionAccess<'_> {
         // The commit timestamp must lie within the catalog lease, beyond which the schema may have changed unnoticed.
         let max_commit_ts =
             (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
-        let options = CommitOptions { floor, max_commit_ts };
-        let outcome = match self.backend.running_xid() {
-            Some(xid) => xid.commit(txn, options).await,
-            None => txn.commit(options).await,
-        };
-        match outcome {
-            Ok(_) => Ok(version),
-            Err(error) => Err(self.view().to_sql_error(error)),
-        }
+        CommitOptions { floor, max_commit_ts }
     }
 }
 
@@ -897,26 +932,20 @@ pub(crate) fn in_implicit_block(backend: &Backend) -> bool {
 /// nodes that work confirm within it, so a short timeout does not hide a change from the client's next statement.
 const MIN_PUBLICATION_WAIT: Duration = Duration::from_secs(2);
 
-/// Waits for `publishing` until `deadline`, after which it goes on in the background. Returns `false`, and warns the
+/// Waits for `publishing` until `wait` is interrupted, after which it goes on in the background. Returns `false`, and warns the
 /// client, if some gateway has not acknowledged the new catalog.
 async fn wait_for_publication(
     gateway: &Gateway,
     outbox: &mut Outbox,
-    publishing: BoxFuture<'static, SqlResult<()>>,
-    deadline: Option<kv::Instant>,
+    mut publishing: BoxFuture<'static, SqlResult<()>>,
+    wait: CommitWait,
 ) -> bool {
-    let clock = &gateway.config().clock;
-    let timeout = match deadline {
-        Some(deadline) => clock.sleep(deadline.since(clock.now()).max(MIN_PUBLICATION_WAIT)),
-        None => std::future::pending::<()>().boxed(),
-    };
-
-    let reason = match select(publishing, timeout).await {
-        Either::Left((Ok(()), _)) => return true,
-        Either::Left((Err(error), _)) => error.message.clone(),
-        Either::Right(((), publishing)) => {
+    let reason = match wait.run(&mut publishing).await {
+        Ok(Ok(())) => return true,
+        Ok(Err(error)) => error.message.clone(),
+        Err(cause) => {
             gateway.config().spawn.spawn(publishing.map(drop).boxed());
-            "The wait has ended at statement_timeout.".to_owned()
+            format!("The wait has ended: {}.", cause.message)
         }
     };
 

@@ -12,12 +12,13 @@ use catalog::{
     store::temporary_storage::is_temporary_storage,
     table_locks::Mode,
 };
+use futures::FutureExt;
 use gateway::prepared::PrepareError;
 use kv::Txn;
 use proto::settings::Setting;
 use table::write::recorder::ChangeRecorder;
 
-use super::{OpenTransaction, in_implicit_block};
+use super::{OpenTransaction, commit_wait::CommitWait, in_implicit_block};
 use crate::session::{
     Session, TransactionAccess, TransactionStatus,
     functions::{origins::record_origin_progress_in_txn, xid},
@@ -107,7 +108,7 @@ impl Session {
         // A transaction at a past snapshot cannot write, so a new one stands in for it.
         let mut txn = self.transaction().kv_txn_for_locks().await?;
         if txn.is_historical() {
-            txn = self.gateway.client().begin().await?;
+            txn = self.begin_for_commit().await?;
         }
         // A serializable writer locks the internal table of prepared transactions. That makes concurrent serializable
         // writers check their writes against its reads.
@@ -118,7 +119,8 @@ impl Session {
 
         // The record has all that another session needs to finish the transaction.
         let mut record = PreparedRecord::named(gid);
-        let xid = xid::assign_xid(&self.gateway, &self.backend).await?;
+        let wait = CommitWait::for_commit(self.guard(), &txn);
+        let xid = wait.run(xid::assign_xid(&self.gateway, &self.backend)).await??;
         record.xid = xid.get();
         record.owner = self.snapshot().user();
         record.database = self.backend.database.id;
@@ -127,30 +129,34 @@ impl Session {
         record.row_counts = self.transaction.cumulative.counters.transactional_counts();
 
         // As in a commit, first wait for the release of table locks that an earlier ROLLBACK TO has started.
-        self.transaction.tables.left().await;
+        wait.run(self.transaction.tables.left()).await?;
         self.transaction.fence.begin_commit()?;
         if let Some(pending) = self.ensure_open_transaction()?.pending.clone() {
-            self.transaction().discard_rows_of_dropped_tables(&txn, &pending).await?;
+            wait.run(self.transaction().discard_rows_of_dropped_tables(&txn, &pending)).await??;
         }
         if let Some(recorder) = ChangeRecorder::of(&txn) {
             recorder.finish(&txn, &self.catalog.of(self.backend.database.id))?;
         }
         xid.begin_prepare(self.catalog.bound(&self.transaction.fence))?;
-        self.backend.cancel.set_transaction_timer(None, self.gateway.config());
 
         // `queues` are the row locks on which others wait for this session's table locks. `bound` is the latest
         // timestamp that the catalog lease covers.
         let queues = self.transaction.tables.detach(&txn);
         let bound = self.catalog.bound(&self.transaction.fence);
         let gateway = Arc::clone(&self.gateway);
-        let transactions = gateway.prepared()?;
-        let prepared = transactions.prepare(&txn, record, bound, limit).await;
-        prepared.map_err(|error| self.transaction().convert_prepare_error(error))?;
+        let preparing_txn = txn.clone();
+        let preparing = async move {
+            let transactions = gateway.prepared().map_err(PrepareError::Sql)?;
+            transactions.prepare(&preparing_txn, record, bound, limit).await
+        };
+        self.transaction()
+            .await_decision(&wait, &txn, preparing.boxed(), |access, error| access.convert_prepare_error(error))
+            .await?;
 
         // Delete the storage of tables and indexes that the transaction has created and discarded again.
         if let Some(pending) = self.ensure_open_transaction()?.pending.take().map(Arc::unwrap_or_clone) {
-            gateway.collect(pending.discarded);
-            gateway.collect_indexes(pending.discarded_indexes);
+            self.gateway.collect(pending.discarded);
+            self.gateway.collect_indexes(pending.discarded_indexes);
         }
 
         // Settings treat PREPARE as a commit, but the transaction's id and its written rows have no outcome yet.
@@ -158,7 +164,8 @@ impl Session {
         self.reset_after_transaction(true);
         self.transaction.tables.end(queues);
         if let Some(release) = txn.lock_release() {
-            release.await;
+            // The transaction is prepared, so an interrupt ends only the wait.
+            let _ = wait.run(release).await;
         }
         Ok(())
     }
@@ -229,8 +236,9 @@ impl Session {
             Ok(())
         };
 
+        let wait = CommitWait::new(self.guard());
         let transactions = self.gateway.prepared()?;
-        let record = transactions.finish(gid, commits, &authorize).await.map_err(finish_error)?;
+        let record = wait.run(transactions.finish(gid, commits, &authorize)).await.flatten().map_err(finish_error)?;
         // Make the outcome known to `pg_xact_status` and to the `pg_stat_*` views.
         self.gateway.backends().xids.note_finished(record.xid, commits);
         self.transaction.cumulative.counters.end_prepared(&record.row_counts, commits);

@@ -1,0 +1,155 @@
+//! The waits at the end of a transaction, which a cancel request or a timeout ends if the cluster does not answer.
+//!
+//! In PostgreSQL nothing interrupts a commit, because it is short. Here it needs a quorum, and may wait for long. So a
+//! step of a commit is interrupted only once it has taken longer than it would in a cluster that works. A timeout that
+//! happens to expire during an ordinary commit changes nothing.
+//!
+//! ```text
+//!   interrupted ─► close the commit's gate ─┬─ no deciding request is out ─► the cause: 57014, 25P04 or 57P01
+//!                                           └─ one is ─┬─ it turns out to have committed ─► success
+//!                                                      ├─ it turns out not to have ───────► the cause
+//!                                                      └─ no answer ──────────────────────► 08007
+//! ```
+//!
+//! The commit itself goes on in the background, where it settles the outcome and removes its locks. After 08007 it may
+//! still take effect, so the transaction's table locks and advisory locks last until it has ended.
+
+use std::{future::pending, time::Duration};
+
+use catalog::{
+    error::{Severity, SqlError, SqlResult, SqlState},
+    store::prepared::PREPARED_PID,
+};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Either, select},
+};
+use gateway::cancel::{StatementGuard, statement_timeout_error, transaction_timeout_error};
+use kv::{Instant, Txn};
+
+use crate::session::TransactionAccess;
+
+/// How long a step of a small commit is not interrupted. A cluster that works needs some milliseconds.
+const MIN_PATIENCE: Duration = Duration::from_millis(500);
+/// What each written key adds to [`MIN_PATIENCE`].
+const PATIENCE_PER_KEY: Duration = Duration::from_micros(500);
+/// The patience with the largest commits. They have stored most of their keys before.
+const MAX_PATIENCE: Duration = Duration::from_secs(5);
+/// How long an interrupted commit whose outcome is in doubt gets to find it out.
+const OUTCOME_WAIT: Duration = Duration::from_millis(250);
+
+/// What interrupts the steps that end a transaction.
+pub(super) struct CommitWait {
+    guard: StatementGuard,
+    /// When `transaction_timeout` expires. Its timer is stopped, because it must not end a session that has committed.
+    transaction_deadline: Option<Instant>,
+    patience: Duration,
+}
+
+impl CommitWait {
+    /// Creates the wait for a step that writes little.
+    pub(super) fn new(guard: StatementGuard) -> CommitWait {
+        CommitWait { guard, transaction_deadline: None, patience: MIN_PATIENCE }
+    }
+
+    /// Creates the wait for the commit of `txn`, and takes `transaction_timeout` over from its timer.
+    pub(super) fn for_commit(guard: StatementGuard, txn: &Txn) -> CommitWait {
+        let transaction_deadline = guard.cancel.stop_transaction_timer();
+        let key_count = u32::try_from(txn.write_count()).unwrap_or(u32::MAX);
+        let patience = (MIN_PATIENCE + PATIENCE_PER_KEY * key_count).min(MAX_PATIENCE);
+        CommitWait { guard, transaction_deadline, patience }
+    }
+
+    /// Returns a wait whose steps are not interrupted for the time `patience`.
+    pub(super) fn with_patience(self, patience: Duration) -> CommitWait {
+        CommitWait { patience, ..self }
+    }
+
+    /// Runs one step. If it is interrupted, drops it and fails with the cause.
+    pub(super) async fn run<T>(&self, step: impl Future<Output = T>) -> SqlResult<T> {
+        tokio::select! {
+            biased;
+            done = step => Ok(done),
+            cause = self.interrupted() => Err(cause),
+        }
+    }
+
+    async fn interrupted(&self) -> SqlError {
+        let patient_until = self.guard.clock.now() + self.patience;
+        let cause = tokio::select! {
+            biased;
+            cause = self.guard.cancel.cancelled() => cause,
+            () = self.sleep_until(self.transaction_deadline) => transaction_timeout_error(),
+            () = self.sleep_until(self.guard.deadline) => statement_timeout_error(),
+        };
+
+        // A client that has sent COMMIT and left waits for no answer, and counts on the commit.
+        let has_client = cause.sqlstate != SqlState::CONNECTION_FAILURE;
+        self.sleep_until(has_client.then_some(patient_until)).await;
+        cause
+    }
+
+    async fn sleep_until(&self, deadline: Option<Instant>) {
+        let Some(deadline) = deadline else { return pending().await };
+        self.guard.clock.sleep(deadline.since(self.guard.clock.now())).await;
+    }
+}
+
+/// Returns whether a commit that has failed with `error` may have been interrupted, so that its client waits no longer.
+pub(super) fn is_interruption(error: &SqlError) -> bool {
+    error.severity == Severity::Fatal
+        || [SqlState::QUERY_CANCELED, SqlState::TRANSACTION_RESOLUTION_UNKNOWN].contains(&error.sqlstate)
+}
+
+impl TransactionAccess<'_> {
+    /// Awaits `decision`, which commits or prepares `txn`. `to_sql_error` converts its error.
+    ///
+    /// If `wait` is interrupted, fails with the cause only if the decision can no longer be made, and else with 08007.
+    pub(super) async fn await_decision<T: Send + 'static, E: Send + 'static>(
+        &mut self,
+        wait: &CommitWait,
+        txn: &Txn,
+        mut decision: BoxFuture<'static, Result<T, E>>,
+        to_sql_error: fn(&Self, E) -> SqlError,
+    ) -> SqlResult<()> {
+        let cause = match wait.run(&mut decision).await {
+            Ok(outcome) => return outcome.map(drop).map_err(|error| to_sql_error(self, error)),
+            Err(cause) => cause,
+        };
+
+        let may_be_decided = txn.commit_gate().close();
+        if !may_be_decided {
+            self.gateway.config().spawn.spawn(decision.map(drop).boxed());
+            return Err(cause);
+        }
+
+        match select(decision, wait.guard.clock.sleep(OUTCOME_WAIT)).await {
+            Either::Left((Ok(_), _)) => return Ok(()),
+            Either::Left((Err(error), _)) => {
+                if to_sql_error(self, error).sqlstate != SqlState::TRANSACTION_RESOLUTION_UNKNOWN {
+                    return Err(cause);
+                }
+            }
+            Either::Right(((), decision)) => self.keep_locks_until(decision.map(drop).boxed()),
+        }
+
+        let unknown = SqlError::from(kv::Error::CommitUnknown(format!("The wait has ended: {}.", cause.message)));
+        Err(if cause.severity == Severity::Fatal { unknown.fatal() } else { unknown })
+    }
+
+    /// Runs `decision` in the background. The locks of the session's transaction last until it has ended.
+    fn keep_locks_until(&self, decision: BoxFuture<'static, ()>) {
+        // The session's fence serves its next transaction. Like a prepared transaction, this one has no session now.
+        let fence = self.catalog.fence(PREPARED_PID, self.backend.database.id);
+        fence.take_over_commit(&self.transaction.fence);
+        let ended = decision.map(move |()| fence.end()).boxed().shared();
+
+        if self.transaction.tables.place() > 0 {
+            self.transaction.tables.defer_releases(ended.clone().boxed());
+        }
+        if self.backend.advisory.place() > 0 {
+            self.backend.advisory.defer_releases(ended.clone().boxed());
+        }
+        self.gateway.config().spawn.spawn(ended.boxed());
+    }
+}
