@@ -94,6 +94,7 @@ fn explain_options(raw_options: &[RawCopyOption]) -> SqlResult<(Options, bool)> 
         analyze,
         verbose: is_on("verbose", false)?,
         costs: is_on("costs", true)?,
+        buffers: is_on("buffers", analyze)?,
         timing: is_on("timing", analyze)?,
         summary: is_on("summary", analyze)?,
         settings: is_on("settings", false)?,
@@ -134,7 +135,7 @@ fn serialize_option(option: &RawCopyOption) -> SqlResult<bool> {
     }
 }
 
-/// Validates one option of EXPLAIN. BUFFERS, MEMORY, SERIALIZE and WAL are accepted, but add nothing to the output.
+/// Validates one option of EXPLAIN. MEMORY, SERIALIZE and WAL are accepted, but add nothing to the output.
 fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
     let is_on = || if option.name == "serialize" { serialize_option(option) } else { Ok(option.boolean()?) };
     match option.name.as_str() {

@@ -22,6 +22,8 @@ pub struct Options {
     pub verbose: bool,
     /// COSTS: show each node's estimates, and the regions of scans.
     pub costs: bool,
+    /// BUFFERS: show the counts of blocks, in the formats other than text.
+    pub buffers: bool,
     /// TIMING: show each node's actual times.
     pub timing: bool,
     /// SUMMARY: append the planning and execution times.

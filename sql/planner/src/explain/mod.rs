@@ -8,6 +8,7 @@
 mod expression;
 mod nodes;
 mod outline;
+mod required_keys;
 mod scans;
 mod structured;
 mod text;

@@ -190,7 +190,15 @@ impl TreeBuilder<'_> {
             explain_node.add_round_trips(trips);
         }
 
-        explain_node.children.extend(operator.inputs.iter().map(|input| ("Outer", self.columnar_operator(input))));
+        for (at, input) in operator.inputs.iter().enumerate() {
+            let relationship = match at {
+                _ if input.name == "InitPlan" => "InitPlan",
+                0 => "Outer",
+                1 if name.contains("Join") => "Inner",
+                _ => "Member",
+            };
+            explain_node.children.push((relationship, self.columnar_operator(input)));
+        }
         explain_node
     }
 }

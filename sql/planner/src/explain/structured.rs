@@ -1,6 +1,6 @@
 //! Renders EXPLAIN output as JSON, YAML or XML, with PostgreSQL's layout.
 
-use super::{ExplainNode, ExplainQuery, Format, Options, Properties, Property};
+use super::{ExplainNode, ExplainQuery, Format, Options, Properties, Property, required_keys};
 
 enum Element {
     Leaf(Property),
@@ -11,8 +11,17 @@ enum Element {
 
 pub(super) fn format_document(queries: &[ExplainQuery], options: Options) -> String {
     let query = |query: &ExplainQuery| {
-        let plan = ("Plan", node_element(&query.plan, None, options));
-        Element::Object([plan].into_iter().chain(property_elements(query.summary.clone())).collect())
+        let mut plan = query.plan.clone();
+        required_keys::complete(&mut plan, options);
+        let mut fields = vec![("Plan", node_element(&plan, None, options))];
+        if options.buffers {
+            fields.push(("Planning", Element::Object(property_elements(required_keys::block_counts()).collect())));
+        }
+        fields.extend(property_elements(query.summary.clone()));
+        if options.analyze {
+            fields.push(("Triggers", Element::Array("Trigger", Vec::new())));
+        }
+        Element::Object(fields)
     };
     let all = Element::Array("Query", queries.iter().map(query).collect());
 
