@@ -35,6 +35,8 @@ pub enum Feature {
     PlacedStorage,
     /// Nodes without certificates demand a secret of each other. Those of version 8 send none.
     PortSecret,
+    /// A password that does not make a trusting node ask the other roles for theirs.
+    PasswordUnderTrust,
     /// The privilege to read the past, and what is recorded to decide who may read it.
     PastPrivilege,
     /// A branch's service safe point that names its tables.
@@ -58,6 +60,7 @@ impl Feature {
             Feature::ClusterSettings
             | Feature::PlacedStorage
             | Feature::PortSecret
+            | Feature::PasswordUnderTrust
             | Feature::PastPrivilege
             | Feature::TableClaims
             | Feature::XidLogs
@@ -74,6 +77,7 @@ impl Feature {
             Feature::ClusterSettings => "a setting of the cluster",
             Feature::PlacedStorage => "placing new storage",
             Feature::PortSecret => "a secret between nodes",
+            Feature::PasswordUnderTrust => "a password before that of a superuser",
             Feature::PastPrivilege => "the privilege to read the past",
             Feature::TableClaims => "keeping the past of single tables",
             Feature::XidLogs => "logs of transaction ids",

@@ -65,7 +65,7 @@ pub struct StartOptions {
     /// The address at which other nodes reach this one, if it differs from --listen.
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Listens anywhere without TLS, and asks for no password until a role has one. Any client that reaches the ports can do anything.
+    /// Listens anywhere without TLS, and asks for no password until a superuser has one. Any client that reaches the ports can do anything.
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub insecure: Option<bool>,
     /// TLS on all ports: the directory with ca.crt, node.crt and node.key. The files are read again when they change.
@@ -283,10 +283,16 @@ impl NodeSettings {
         self.join.is_empty()
     }
 
-    /// Returns whether SQL clients need no password until a role has one.
-    pub fn trusts_until_password(&self) -> bool {
-        // A single node on loopback is for development and tests, which expect to log in at once.
-        self.security.insecure || (self.is_single_node() && self.security.node_tls.is_none())
+    /// Returns which SQL clients need no password until a superuser has one.
+    pub fn trust(&self) -> gateway::login::Trust {
+        if self.security.insecure {
+            gateway::login::Trust::Everybody
+        } else if self.is_single_node() && self.security.node_tls.is_none() {
+            // A single node on loopback is for development and tests, which expect to log in at once.
+            gateway::login::Trust::NodeUser
+        } else {
+            gateway::login::Trust::Nobody
+        }
     }
 
     /// Fails if other machines can reach a port that is unprotected, or any port of a single node.

@@ -86,7 +86,7 @@ async fn serve_connection(
         None => (Box::new(stream), None),
     };
 
-    let peer = Peer { address: permit.address, tls: tls.is_some(), subject };
+    let peer = Peer { address: permit.address, local_address: permit.local_address, tls: tls.is_some(), subject };
     let service = TowerToHyperService::new(router.layer(Extension(peer)));
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())

@@ -291,7 +291,7 @@ impl Server {
             has_tls: settings.security.sql_tls.is_some(),
             max_connections: settings.max_connections,
             reserved_connections: reserved_connections(settings),
-            trusts_until_password: settings.trusts_until_password(),
+            trust: settings.trust(),
         });
 
         let address = settings.advertise.clone();

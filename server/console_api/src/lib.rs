@@ -53,6 +53,8 @@ const PASSWORD_CHECKS_MAX: usize = 2;
 pub struct Peer {
     /// The client's address.
     pub address: SocketAddr,
+    /// The address to which the client has connected.
+    pub local_address: SocketAddr,
     /// Whether the connection uses TLS.
     pub tls: bool,
     /// The client's verified certificate.

@@ -395,7 +395,7 @@ impl SqlListener {
 
         let log_refusal = |error: &SqlError| login::log_refusal(&hello, client_info, error);
         let _slot = self.claim_session(sql_node.gateway(), startup::user(&hello)?).inspect_err(log_refusal)?;
-        let parameters = startup::session_parameters(&hello, system_user, client_info.permit.address)?;
+        let parameters = startup::session_parameters(&hello, system_user, &client_info.permit)?;
         let mut session =
             Box::pin(startup::open_session(sql_node, parameters.clone())).await.inspect_err(log_refusal)?;
         client_info.permit.leave();

@@ -103,6 +103,7 @@ pub struct Backend {
 struct ClientConnection {
     /// ADDRESS:PORT; empty if unknown.
     address: String,
+    server_address: String,
     is_replication: bool,
     is_subscription_worker: bool,
     is_internal: bool,
@@ -232,6 +233,7 @@ impl Backends {
             resources,
             client: ClientConnection {
                 address: startup.client_address.clone(),
+                server_address: startup.server_address.clone(),
                 is_replication: startup.is_replication,
                 is_subscription_worker: startup.is_subscription_worker,
                 is_internal: startup.is_internal,
@@ -346,6 +348,11 @@ impl Backend {
     /// Returns the client's ADDRESS:PORT; empty if it is unknown.
     pub fn client_address(&self) -> &str {
         &self.client.address
+    }
+
+    /// Returns the ADDRESS:PORT to which the client has connected; empty if it is unknown.
+    pub fn server_address(&self) -> &str {
+        &self.client.server_address
     }
 
     /// Returns whether the session runs FlareDB's own statements, and none of a user.

@@ -46,6 +46,8 @@ pub struct Startup {
     pub parameters: Vec<(String, String)>,
     /// The client's ADDRESS:PORT, for `pg_stat_activity`; empty if unknown.
     pub client_address: String,
+    /// The ADDRESS:PORT to which the client has connected; empty if unknown.
+    pub server_address: String,
     /// Whether the client asks for a logical replication connection (`replication=database`).
     pub is_replication: bool,
     /// Whether the session is the worker of a subscription, and has no client.
@@ -69,9 +71,8 @@ pub struct ClientAccess {
     pub max_connections: usize,
     /// How many of `max_connections` are reserved for superusers.
     pub reserved_connections: usize,
-    /// Whether clients may log in without a password (`trust`) until any role is given one. Applies only while the
-    /// default login rules are in use.
-    pub trusts_until_password: bool,
+    /// Who may log in without a password under the default login rules.
+    pub trust: crate::login::Trust,
 }
 
 impl ClientAccess {

@@ -261,15 +261,15 @@ impl Gateway {
         self.client_access.get()
     }
 
-    /// Returns whether the node admits clients without a password until any role is given one.
-    pub fn is_trusting(&self) -> bool {
-        self.client_access().is_some_and(|access| access.trusts_until_password)
+    /// Returns whom the node admits without a password under the default login rules.
+    pub fn trust(&self) -> login::Trust {
+        self.client_access().map(|access| access.trust).unwrap_or_default()
     }
 
-    /// Returns whether no role has a password yet and the login rules are the default ones.
+    /// Returns whether no password has ended trust yet and the login rules are the default ones.
     pub fn awaits_first_password(&self) -> bool {
         let current = self.catalog.get().map(|catalog| catalog.current());
-        current.is_some_and(|catalog| !catalog.roles().has_passwords() && !catalog.configuration().has_login_rules())
+        current.is_some_and(|catalog| !catalog.roles().has_ended_trust() && !catalog.configuration().has_login_rules())
     }
 
     /// Returns whether a role may log in and has the privileges of `pg_monitor`, according to this node's newest
@@ -313,7 +313,7 @@ impl Gateway {
         let current = catalog.current();
         let now_us = self.now_us() as i64;
         let proof =
-            login::required_credential(current.roles(), current.configuration(), self.is_trusting(), applicant, now_us);
+            login::required_credential(current.roles(), current.configuration(), self.trust(), applicant, now_us);
         catalog.check().map_err(refused)?;
         proof
     }
