@@ -156,7 +156,14 @@ impl Client {
     /// Returns what the login rules ask of this connection. Fails if they refuse it.
     async fn required_credential(&self, user: &str, database: &str) -> SqlResult<RequiredCredential> {
         let sql_node = self.port.sql_listener.sql_node.get().ok_or_else(starting_up)?;
-        sql_node.gateway().proof(&self.login_request(user, database)).await
+        let request = self.login_request(user, database);
+        sql_port::login::required_credential(
+            sql_node.gateway(),
+            &request,
+            self.permit.address,
+            self.permit.local_address,
+        )
+        .await
     }
 
     fn login_request<'a>(&'a self, user: &'a str, database: &'a str) -> LoginRequest<'a> {
@@ -202,6 +209,7 @@ impl Client {
             user: user.clone(),
             database: database.clone(),
             client_address: address.to_string(),
+            server_address: self.permit.local_address.to_string(),
             system_user,
             ..Startup::default()
         };

@@ -53,11 +53,18 @@ fn evict_one(connections: &mut BTreeMap<u64, PreauthConnection>) {
     }
 }
 
+/// Returns the IPv4 form of an address that a socket for both families reports in that of IPv6.
+fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
 /// The registration of one unauthenticated connection, which is released on drop.
 #[derive(Debug)]
 pub struct PreauthPermit {
     /// The client's address.
     pub address: SocketAddr,
+    /// The address to which the client has connected.
+    pub local_address: SocketAddr,
     id: u64,
     eviction_token: CancellationToken,
     connections: Arc<Mutex<PreauthConnections>>,
@@ -72,10 +79,9 @@ impl PreauthListener {
     /// Accepts the next connection, evicting another one if at the limit. Cancel-safe.
     pub async fn accept(&mut self) -> (TcpStream, PreauthPermit) {
         loop {
-            match self.listener.accept().await {
-                Ok((stream, from)) => {
-                    return (stream, self.issue_permit(SocketAddr::new(from.ip().to_canonical(), from.port())));
-                }
+            let accepted = self.listener.accept().await;
+            match accepted.and_then(|(stream, from)| Ok((from, stream.local_addr()?, stream))) {
+                Ok((from, to, stream)) => return (stream, self.issue_permit(canonical(from), canonical(to))),
                 Err(error) => {
                     tracing::warn!(%error, "a connection could not be accepted");
                     SystemClock.sleep(ACCEPT_AGAIN_AFTER).await;
@@ -84,7 +90,7 @@ impl PreauthListener {
         }
     }
 
-    fn issue_permit(&mut self, address: SocketAddr) -> PreauthPermit {
+    fn issue_permit(&mut self, address: SocketAddr, local_address: SocketAddr) -> PreauthPermit {
         let mut waiting = self.connections.lock();
         if waiting.values().map(BTreeMap::len).sum::<usize>() >= self.capacity
             && let Some(busiest) = waiting
@@ -99,7 +105,7 @@ impl PreauthListener {
         let eviction_token = CancellationToken::new();
         let connection = PreauthConnection { is_silent: true, eviction_token: eviction_token.clone() };
         waiting.entry(address.ip()).or_default().insert(number, connection);
-        PreauthPermit { address, id: number, eviction_token, connections: self.connections.clone() }
+        PreauthPermit { address, local_address, id: number, eviction_token, connections: self.connections.clone() }
     }
 }
 
@@ -161,7 +167,7 @@ mod tests {
     #[tokio::test]
     async fn a_flood_evicts_only_its_own_connections() {
         let mut preauth = PreauthListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 3);
-        let mut enter = |host: u8| preauth.issue_permit(([10, 0, 0, host], 1).into());
+        let mut enter = |host: u8| preauth.issue_permit(([10, 0, 0, host], 1).into(), ([10, 0, 0, 0], 2).into());
         let other = enter(1);
         let logged_in = enter(2);
         logged_in.leave();
@@ -182,7 +188,7 @@ mod tests {
         for does_flood_talk in [false, true] {
             let mut preauth = PreauthListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 8);
             let mut enter = |talks: bool| {
-                let permit = preauth.issue_permit(([127, 0, 0, 1], 1).into());
+                let permit = preauth.issue_permit(([127, 0, 0, 1], 1).into(), ([127, 0, 0, 1], 2).into());
                 if talks {
                     permit.note_first_byte();
                 }

@@ -1,6 +1,6 @@
 //! Connection startup, from the accepted socket to the session's first ReadyForQuery.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::error::{SqlError, SqlState};
@@ -9,6 +9,7 @@ use pgwire::messages::{
     response::SslResponse,
     startup::{Authentication, Startup},
 };
+use platform::preauth_limit::PreauthPermit;
 use session::{Session, SqlNode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use uuid::Uuid;
@@ -152,14 +153,15 @@ pub fn asks_for_replication(hello: &Startup) -> Result<bool, SqlError> {
 pub fn session_parameters(
     hello: &Startup,
     system_user: Option<String>,
-    address: SocketAddr,
+    connection: &PreauthPermit,
 ) -> Result<gateway::config::Startup, SqlError> {
     let settings = hello.parameters.iter().filter(|(name, _)| is_setting(name));
     Ok(gateway::config::Startup {
         user: user(hello)?.to_owned(),
         database: database(hello)?.to_owned(),
         parameters: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),
-        client_address: address.to_string(),
+        client_address: connection.address.to_string(),
+        server_address: connection.local_address.to_string(),
         is_replication: asks_for_replication(hello)?,
         system_user,
         ..Default::default()

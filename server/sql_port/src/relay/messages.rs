@@ -49,6 +49,9 @@ pub struct Login {
     /// The client speaks version 3.`protocol_minor` of the PostgreSQL protocol.
     #[prost(uint32, tag = "7")]
     pub protocol_minor: u32,
+    /// The ADDRESS:PORT of the entry node to which the client has connected.
+    #[prost(string, tag = "8")]
+    server_address: String,
 }
 
 impl Login {
@@ -60,6 +63,7 @@ impl Login {
             database: startup.database,
             parameters: startup.parameters.into_iter().collect(),
             client_address: startup.client_address,
+            server_address: startup.server_address,
             system_user: startup.system_user,
             has_tls,
             protocol_minor,
@@ -73,6 +77,7 @@ impl Login {
             database: self.database.clone(),
             parameters: self.parameters.clone().into_iter().collect(),
             client_address: self.client_address.clone(),
+            server_address: self.server_address.clone(),
             system_user: self.system_user.clone(),
             ..Startup::default()
         }

@@ -7,6 +7,7 @@ const RETRY_SAFE_FUNCTIONS: &[&str] = &[
     "cron_invoker",
     "current_*",
     "has_largeobject_privilege",
+    "inet_*",
     "lo_*",
     "loread",
     "lowrite",

@@ -225,6 +225,7 @@ fn replacement(function: u32) -> Option<Implementation> {
         .or_else(|| matches!(function, 2923..=2930 | 2933..=2938).then_some(Implementation::XmlMapping))
         .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
         .or_else(|| record_functions::OIDS.contains(&function).then_some(Implementation::SessionRecords))
+        .or_else(|| record_functions::LISTINGS.contains(&function).then_some(Implementation::SessionRecords))
         .or_else(|| {
             (bivariate::AGGREGATES.contains(&function) || bivariate::takes_state_array(function))
                 .then_some(Implementation::Regression)
@@ -272,6 +273,8 @@ pub const SESSIONS: &[&str] = &[
     "current_setting",
     "format_type",
     "has_*",
+    "inet_client_*",
+    "inet_server_*",
     "lo_*",
     "loread",
     "lowrite",

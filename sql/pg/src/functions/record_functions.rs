@@ -13,6 +13,9 @@ use crate::Host;
 /// `pg_get_sequence_data`.
 pub(crate) const OIDS: [u32; 11] = [3382, 3566, 3839, 3954, 4568, 6014, 6118, 6119, 3441, 3442, 6427];
 
+/// The `pg_proc.oid` of the functions whose names begin with `pg_ls_`, and of `pg_available_wal_summaries`.
+pub(crate) const LISTINGS: [u32; 12] = [2625, 3297, 3353, 3354, 5029, 5030, 5031, 6270, 6271, 6272, 6321, 6400];
+
 /// The functions about replication slots: `pg_proc.oid`, name, and the system view whose columns they show, if any.
 pub const SLOT_FUNCTIONS: [(u32, &str, Option<&str>); 8] = [
     (3099, "pg_stat_get_wal_senders", Some("pg_stat_replication")),

@@ -4,6 +4,7 @@
 
 mod advice_stash;
 pub(super) mod cumulative_statistics;
+mod directories;
 mod extension_files;
 mod integrity;
 pub(super) mod large_objects;
@@ -12,7 +13,7 @@ mod record_functions;
 mod sizes;
 pub(super) mod xid;
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use catalog::{
     access::SequenceUse,
@@ -37,6 +38,7 @@ use crate::session::settings::identity;
 const MAX_SLEEP_DURATION: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// How often `pg_terminate_backend` checks whether the session has ended.
 const TERMINATION_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const INET_OID: u32 = 869;
 const MICROS_PER_DAY: i64 = 24 * 3600 * 1_000_000;
 /// The settings that are modes of the current transaction.
 pub(super) const TRANSACTION_MODE_SETTINGS: [&str; 3] =
@@ -112,6 +114,10 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         }
         "current_query" => Ok(Datum::text(access.backend.current_query())),
         "system_user" => Ok(access.backend.system_user().map_or(Datum::Null, Datum::text)),
+        "inet_client_addr" => ip_address(access.backend.client_address(), &access.settings.format),
+        "inet_client_port" => Ok(port(access.backend.client_address())),
+        "inet_server_addr" => ip_address(access.backend.server_address(), &access.settings.format),
+        "inet_server_port" => Ok(port(access.backend.server_address())),
         "current_setting" => current_setting(&access.view(), arguments),
         "setseed" if let [Datum::Float8(seed)] = arguments => {
             access.transaction.set_random_seed(*seed).map(|()| void_datum())
@@ -178,6 +184,18 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
             None => Err(SqlError::unsupported(format!("the function {name}"))),
         },
     }
+}
+
+/// Returns the `inet` of ADDRESS:PORT; NULL for a session without a connection, whose `address` is empty.
+fn ip_address(address: &str, format: &FormatSettings) -> SqlResult<Datum> {
+    let Ok(address) = address.parse::<SocketAddr>() else { return Ok(Datum::Null) };
+    let inet = PgType::from_oid(INET_OID).ok_or_else(|| SqlError::internal("there is no type inet"))?;
+    catalog::types::text::parse(&address.ip().to_string().into(), inet.plain(), format)
+}
+
+/// Returns the port of ADDRESS:PORT; NULL like [`ip_address`].
+fn port(address: &str) -> Datum {
+    address.parse::<SocketAddr>().map_or(Datum::Null, |address| Datum::Int4(address.port().into()))
 }
 
 /// Implements `pg_cancel_backend` and `pg_terminate_backend` for a session on any node. Returns whether the session

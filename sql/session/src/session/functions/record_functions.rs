@@ -133,6 +133,8 @@ impl SessionHost<'_> {
                     .block_on(Box::pin(system::cluster::subscriptions::origin_status(&txn)))??
                     .into_rows())
             }
+            "pg_available_wal_summaries" => Ok(Rows::new()),
+            _ if name.starts_with("pg_ls_") => self.list_directory(name, arguments),
             "pg_control_system" => Ok(pg_control_system(&self.session.borrow().view())),
             "pg_control_checkpoint" => {
                 crate::session::host::nested_reads::invalidate_shared_snapshot();
@@ -146,6 +148,19 @@ impl SessionHost<'_> {
             }
             _ => Err(SqlError::unsupported(format!("the function {name}"))),
         }
+    }
+
+    /// Runs one of the functions that list a directory, all of which are empty.
+    fn list_directory(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
+        let session = self.session.borrow();
+        super::directories::check_listing(&session.snapshot(), name, arguments)?;
+
+        if let ("pg_ls_replslotdir", [Value::Text(slot)]) = (name, arguments) {
+            let txn = self.statement_guard.block_on(session.gateway.client().begin())??;
+            let found = self.statement_guard.block_on(replication::slots::read(&txn, slot))??;
+            found.ok_or_else(|| replication::slots::missing(slot))?;
+        }
+        Ok(Rows::new())
     }
 
     fn is_missing_large_object(&self, address: Address) -> SqlResult<bool> {
