@@ -15,6 +15,7 @@ mod backup;
 mod banner;
 mod demo;
 mod generate;
+mod hangup;
 mod logging;
 mod paths;
 mod start;

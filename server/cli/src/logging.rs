@@ -14,6 +14,7 @@ use gateway::{
     audit_log::{AUDIT_LOG, note_write_failure},
     backend::SQL_LOG,
 };
+use parking_lot::RwLock;
 use platform::telemetry;
 use server::diagnostics::RecentLog;
 use tracing_subscriber::{
@@ -53,23 +54,40 @@ pub enum LogFormat {
     Json,
 }
 
-/// Where audit lines go: a file, or else standard error.
+/// Where audit lines go: a file, or else standard error. Clones share the file.
 #[derive(Clone)]
-struct AuditWriter(Option<Arc<File>>);
+pub struct AuditWriter(Option<Arc<AuditFile>>);
+
+struct AuditFile {
+    path: PathBuf,
+    file: RwLock<File>,
+}
+
+fn open_for_appending(path: &Path) -> anyhow::Result<File> {
+    let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
+    file.with_context(|| format!("--audit-log {}", path.display()))
+}
 
 impl AuditWriter {
     fn open(path: Option<&Path>) -> anyhow::Result<Self> {
         let Some(path) = path else { return Ok(AuditWriter(None)) };
-        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
-        let file = file.with_context(|| format!("--audit-log {}", path.display()))?;
-        Ok(AuditWriter(Some(Arc::new(file))))
+        let file = RwLock::new(open_for_appending(path)?);
+        Ok(AuditWriter(Some(Arc::new(AuditFile { path: path.to_owned(), file }))))
+    }
+
+    /// Sends all further lines to the file that now has the log's name. If that fails, they go to the former one.
+    pub fn reopen(&self) -> anyhow::Result<()> {
+        let Some(log) = &self.0 else { return Ok(()) };
+        let file = open_for_appending(&log.path)?;
+        *log.file.write() = file;
+        Ok(())
     }
 }
 
 impl Write for AuditWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let written = match self.0.as_deref() {
-            Some(mut file) => file.write_all(line),
+        let written = match &self.0 {
+            Some(log) => (&*log.file.read()).write_all(line),
             None => io::stderr().write_all(line),
         };
         if written.is_err() {
@@ -104,8 +122,8 @@ fn parse_filter(text: &str) -> anyhow::Result<EnvFilter> {
     Ok(EnvFilter::try_new(directives.join(","))?)
 }
 
-/// Installs the global logger. It fails if called twice in a process.
-pub fn start(options: &LogOptions) -> anyhow::Result<()> {
+/// Installs the global logger, and returns the audit log. It fails if called twice in a process.
+pub fn start(options: &LogOptions) -> anyhow::Result<AuditWriter> {
     let filter = parse_filter(&options.log).with_context(|| format!("--log {:?}", options.log))?;
     // Always let the SQL statement log through: SQL settings turn it on and off, not the `--log` filter.
     let filter =
@@ -120,7 +138,8 @@ pub fn start(options: &LogOptions) -> anyhow::Result<()> {
     };
     let mut layers = vec![lines.and_then(RecentLog).with_filter(filter).boxed()];
 
-    let writer = AuditWriter::open(options.audit_log.as_deref())?;
+    let audit_log = AuditWriter::open(options.audit_log.as_deref())?;
+    let writer = audit_log.clone();
     let audit = fmt::layer().json().flatten_event(true).with_current_span(false).with_span_list(false);
     let audit = audit.with_writer(move || writer.clone());
     layers.push(audit.with_filter(Targets::new().with_target(AUDIT_LOG, tracing::Level::INFO)).boxed());
@@ -129,7 +148,8 @@ pub fn start(options: &LogOptions) -> anyhow::Result<()> {
         layers.push(telemetry::layer(endpoint)?.boxed());
     }
 
-    tracing_subscriber::registry().with(layers).try_init().context("logging is already started")
+    tracing_subscriber::registry().with(layers).try_init().context("logging is already started")?;
+    Ok(audit_log)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::{panic::resume_unwind, path::PathBuf, thread};
 
 use clap::Args;
 use futures::FutureExt;
+use gateway::login::Trust;
 use rustix::process::{Resource, getrlimit};
 use server::{
     config::{NodeSettings, StartOptions},
@@ -14,12 +15,17 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     banner::{self, Ports},
-    logging::{self, LogOptions},
+    hangup::{self, Hangups},
+    logging::{self, AuditWriter, LogOptions},
 };
 
 /// Says what a node's secret does not close yet.
 const UNFINALIZED_UPGRADE: &str = "Each node that still runs release 0.2 opens all data to every user of this machine. \
     Until `flaredb ctl cluster finalize-upgrade`, this node asks the programs of its own user for no secret.";
+
+/// Says whom a single node admits without a password.
+const SINGLE_NODE_LOGINS: &str = "The node asks for no password until a role has one. \
+    Its own user can log in as the other roles until a superuser has one.";
 
 /// Flags of `flaredb start`.
 #[derive(Args, Debug)]
@@ -35,7 +41,7 @@ pub struct StartCommand {
 
 /// Runs the node until it shuts down.
 pub fn run(command: StartCommand) -> anyhow::Result<()> {
-    logging::start(&command.log)?;
+    let audit_log = logging::start(&command.log)?;
     let settings = command.options.check_join_in(command.config.as_deref())?.settle()?;
     let data_dir = settings.data_dir.clone();
     let runtime = runtime()?;
@@ -43,7 +49,7 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
     // Loading the catalog analyses stored definitions, which may be too deep for the stack of the main thread.
     let outcome = thread::scope(|scope| -> anyhow::Result<()> {
         let builder = thread::Builder::new().name("node".to_owned()).stack_size(pg::stack::THREAD_STACK_BYTES);
-        let node = builder.spawn_scoped(scope, || runtime.block_on(run_node(settings)))?;
+        let node = builder.spawn_scoped(scope, || runtime.block_on(run_node(settings, audit_log)))?;
         node.join().unwrap_or_else(|panic| resume_unwind(panic))
     });
     match outcome.as_ref().err().and_then(|error| Restart::after_failed_start(error, &data_dir)) {
@@ -52,8 +58,9 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn run_node(settings: NodeSettings) -> anyhow::Result<()> {
+async fn run_node(settings: NodeSettings, audit_log: AuditWriter) -> anyhow::Result<()> {
     let mut signals = ShutdownSignals::listen()?;
+    let hangups = Hangups::listen()?;
 
     // A SQL connection takes two descriptors. The other nodes need some hundred, and the store's files a quarter of all.
     let needed = (2 * settings.max_connections as u64 + 500) / 3 * 4;
@@ -79,6 +86,7 @@ async fn run_node(settings: NodeSettings) -> anyhow::Result<()> {
     let reason = tokio::select! {
         failure = serve => return failure,
         () = signals.asked() => None,
+        reason = hangups.on_each(|| hangup::reopen_files(&server, &audit_log)) => reason,
         reason = server.node.must_end() => Some(reason),
         restart = set_aside::sound_predecessor(&server) => restart.execute(&server.settings.data_dir),
         (restart, may_drain) = server.storage.restart_needed() => {
@@ -129,10 +137,12 @@ fn print_banner(server: &Server) {
     banner::print(ports, &paragraphs);
 }
 
-/// Says who can log in while no role has a password.
+/// Says who can log in while no superuser has a password.
 fn first_password_advice(settings: &NodeSettings) -> String {
-    if settings.trusts_until_password() {
-        return "The node asks for no password until a role has one.".to_owned();
+    match settings.trust() {
+        Trust::Everybody => return "The node asks for no password until a superuser has one.".to_owned(),
+        Trust::NodeUser => return SINGLE_NODE_LOGINS.to_owned(),
+        Trust::Nobody => {}
     }
 
     let dir = settings.security.node_tls.as_ref().and_then(|files| files.certificate.parent());

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
 
 /// The environment variable that gives a child the process id of the demo.
 const SUPERVISOR_VARIABLE: &str = "FLAREDB_DEMO_SUPERVISOR";
@@ -36,6 +36,14 @@ impl ChildProcess {
         // Give the child its own process group, so that Ctrl-C in the terminal reaches only the demo.
         command.process_group(0).stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
         command.spawn().map(ChildProcess).context("a child process cannot be started")
+    }
+
+    /// Sends SIGHUP to the process, unless it has ended.
+    pub fn hang_up(&mut self) {
+        // The id of a process whose end was seen may be another one's by now.
+        if self.exit_status().is_none() {
+            let _ = kill_process(Pid::from_child(&self.0), Signal::HUP);
+        }
     }
 
     /// How the process has ended, if it has.

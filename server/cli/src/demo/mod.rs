@@ -24,7 +24,7 @@ use tools::encryption_key::EncryptionKeyOptions;
 
 pub(super) use self::child::exit_with_parent;
 use self::{load::LoadOptions, nodes::Nodes, ports::PortAllocator};
-use super::start::ShutdownSignals;
+use super::{hangup::Hangups, start::ShutdownSignals};
 use crate::{
     banner::{self, Ports},
     logging::{
@@ -97,6 +97,7 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
 
 async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -> anyhow::Result<()> {
     let mut signals = ShutdownSignals::listen()?;
+    let hangups = Hangups::listen()?;
     let listener =
         TcpListener::bind(console).await.with_context(|| format!("the console's port {console} cannot be opened"))?;
 
@@ -106,7 +107,9 @@ async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -
 
         let router = proxy::router(nodes.clone(), console);
         let tasks = Tasks::default();
-        tokio::join!(http::accept(listener, router, None, &tasks), load::run(&nodes, load));
+        // Only now, because the signal would end a node that has not begun to listen for it.
+        let passing_on = hangups.on_each::<()>(|| nodes.hang_up());
+        tokio::join!(http::accept(listener, router, None, &tasks), load::run(&nodes, load), passing_on);
         Ok(())
     };
     let result = tokio::select! {

@@ -112,6 +112,13 @@ impl Nodes {
         Ok(())
     }
 
+    /// Sends SIGHUP to the nodes that run.
+    pub fn hang_up(&self) {
+        for (process, _) in self.processes.lock().iter_mut().flatten() {
+            process.hang_up();
+        }
+    }
+
     /// Kills a node's process without warning, as a crash would.
     pub fn stop(&self, index: usize) {
         self.processes.lock()[index] = None;
