@@ -123,7 +123,8 @@ impl Login {
             return Ok(true);
         }
 
-        match gateway.proof(&login_request(&self.user, &self.database, peer)).await {
+        let request = login_request(&self.user, &self.database, peer);
+        match sql_port::login::required_credential(gateway, &request, peer.address, peer.local_address).await {
             Ok(proof) => Ok(proof == self.required_credential),
             Err(error) if error.sqlstate == SqlState::CANNOT_CONNECT_NOW => Err(error),
             Err(_) => Ok(false),
@@ -205,7 +206,7 @@ async fn authenticate(console: &Console, peer: &Peer, credentials: Credentials) 
     let sql_node = sql_node(console)?;
     let gateway = sql_node.gateway();
     let request = login_request(&user, &database, peer);
-    let proof = gateway.proof(&request).await?;
+    let proof = sql_port::login::required_credential(gateway, &request, peer.address, peer.local_address).await?;
     let authenticator = console.host.sql_listener.authenticator();
     let verdict =
         authenticator.check_password(&request, &proof, password, &console.password_checks, gateway.now_us()).await;

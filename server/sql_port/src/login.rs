@@ -12,6 +12,8 @@
 //!
 //! `gateway::login` decides which client has to authenticate, and how.
 
+use std::net::SocketAddr;
+
 use catalog::error::{SqlError, SqlState};
 use gateway::{
     Gateway,
@@ -32,7 +34,7 @@ use pgwire::{
         startup::{Authentication, MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY, PasswordMessageFamily, Startup},
     },
 };
-use platform::preauth_limit::PreauthPermit;
+use platform::{clock::on_thread, port_secret::socket_owner, preauth_limit::PreauthPermit};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::Instant,
@@ -71,6 +73,25 @@ pub fn log_refusal(hello: &Startup, client_info: &ClientInfo, error: &SqlError) 
     log_refused_login(transport, client_info.permit.address, user, database, &error.message);
 }
 
+/// Returns how a client that has connected `from` one address `to` another must authenticate. Fails as
+/// [`Gateway::proof`] does.
+pub async fn required_credential(
+    gateway: &Gateway,
+    applicant: &LoginRequest<'_>,
+    from: SocketAddr,
+    to: SocketAddr,
+) -> Result<RequiredCredential, SqlError> {
+    let required = gateway.proof(applicant).await?;
+
+    let catalog = gateway.known_catalog();
+    let depends_on_os_user =
+        gateway::login::admits_node_user(catalog.roles(), catalog.configuration(), gateway.trust(), applicant.user);
+    if depends_on_os_user && on_thread(move || socket_owner::is_own(from, to).unwrap_or(false)).await {
+        return Ok(RequiredCredential::None);
+    }
+    Ok(required)
+}
+
 /// Authenticates the client, and returns its SYSTEM_USER. Fails with FATAL 28000 or 28P01 if it is rejected, and 08P01
 /// on a protocol violation.
 pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
@@ -90,7 +111,8 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
         tls: client_info.tls.is_some(),
         certificate: client_info.certificate.as_deref(),
     };
-    let verifier = match gateway.proof(&applicant).await? {
+    let permit = &client_info.permit;
+    let verifier = match required_credential(gateway, &applicant, permit.address, permit.local_address).await? {
         RequiredCredential::None => return Ok(None),
         RequiredCredential::Certificate => return Ok(certificate_identity(&applicant)),
         RequiredCredential::External(external) => {

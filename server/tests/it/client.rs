@@ -75,7 +75,7 @@ impl Port {
             has_tls: config.tls.is_some(),
             max_connections: config.max_connections,
             reserved_connections: config.reserved_connections,
-            trusts_until_password: true,
+            trust: gateway::login::Trust::Everybody,
         });
         let sql_listener = SqlListener::new(config);
         sql_listener.sql_node.set(sql_node).map_err(drop).expect("set once");

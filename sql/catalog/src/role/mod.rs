@@ -178,9 +178,17 @@ pub struct Role {
     /// The text set by COMMENT ON ROLE.
     #[prost(string, optional, tag = "13")]
     pub comment: Option<String>,
+    /// Whether the password was set on a trusting node before any role's password ended that trust.
+    #[prost(bool, tag = "14")]
+    pub keeps_trust: bool,
 }
 
 impl Role {
+    /// Returns true if the role's password makes every node ask every client for one. A superuser's always does.
+    pub fn ends_trust(&self) -> bool {
+        self.verifier.is_some() && (self.superuser || !self.keeps_trust)
+    }
+
     /// Returns true if the password is stored as an MD5 hash, which includes the role's name.
     pub fn has_md5_password(&self) -> bool {
         self.verifier.as_ref().is_some_and(|stored| stored.starts_with("md5"))

@@ -124,6 +124,8 @@ pub(super) struct RoleRecords {
     extension_files: SharedMap<String, Bytes>,
     last_position: u64,
     password_count: usize,
+    /// The number of roles whose password [ends trust](Role::ends_trust).
+    trust_ending_count: usize,
     /// The number of roles that are [lasting administrators](is_lasting_administrator).
     administrator_count: usize,
     names: Arc<OnceLock<RoleNames>>,
@@ -142,6 +144,7 @@ impl Default for RoleRecords {
             extension_files: SharedMap::default(),
             last_position: 0,
             password_count: 0,
+            trust_ending_count: 0,
             administrator_count: 0,
             names: Arc::default(),
             edited_keys: SharedMap::default(),
@@ -195,6 +198,7 @@ impl RoleRecords {
         if let Some(role) = &record.role {
             self.oids_by_name.insert(role.name.as_str().into(), role.oid);
             self.password_count += usize::from(role.verifier.is_some());
+            self.trust_ending_count += usize::from(role.ends_trust());
             self.administrator_count += usize::from(is_lasting_administrator(role));
         }
         if let Some(membership) = record.membership {
@@ -216,6 +220,7 @@ impl RoleRecords {
                 self.oids_by_name.remove(&role.name.as_str().into());
             }
             self.password_count -= usize::from(role.verifier.is_some());
+            self.trust_ending_count -= usize::from(role.ends_trust());
             self.administrator_count -= usize::from(is_lasting_administrator(role));
         }
         if let Some(membership) = record.membership {
@@ -361,10 +366,26 @@ impl Roles {
         self.records.password_count > 0
     }
 
-    /// Returns true if these roles do not lock out the administrator. That is so if no role has a password, or if some
-    /// superuser can log in by SCRAM with a password that never expires.
+    /// Returns true if every node asks every client for a password, under the default login rules.
+    pub fn has_ended_trust(&self) -> bool {
+        self.records.trust_ending_count > 0
+    }
+
+    /// Makes all passwords end trust, so that it does not return as long as any of them is left.
+    pub fn end_trust(&mut self) {
+        if self.records.trust_ending_count == self.records.password_count {
+            return;
+        }
+        let trusting_roles = Vec::from_iter(self.stored().filter(|role| role.keeps_trust).cloned());
+        for role in trusting_roles {
+            self.put(Role { keeps_trust: false, ..role });
+        }
+    }
+
+    /// Returns true if these roles do not lock out the administrator. That is so if no password has ended trust, or if
+    /// some superuser can log in by SCRAM with a password that never expires.
     pub fn let_somebody_in(&self) -> bool {
-        !self.has_passwords() || self.records.administrator_count > 0
+        !self.has_ended_trust() || self.records.administrator_count > 0
     }
 
     /// Returns the role names, in the form that the SQL analyser and evaluator (crate `pg`) use.

@@ -16,9 +16,10 @@ use catalog::{
 };
 use gateway::{
     Gateway,
-    login::{Md5Hash, Verifier},
+    login::{Md5Hash, Trust, Verifier},
 };
 use pg::settings::Assignment;
+use proto::version::Feature;
 use uuid::Uuid;
 
 use super::{
@@ -70,6 +71,9 @@ pub async fn run(
             let oid = new_role_oid(gateway, &catalog).await?;
             let mut role = Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() };
             apply_options(&mut role, options, settings, &mut notices)?;
+            if options.password.is_some() {
+                role.keeps_trust = may_keep_trust(gateway, &catalog, &role).await?;
+            }
             roles.put(role);
             notices.extend(grant_initial_memberships(admin, &mut roles, oid, options, settings.self_grant)?);
             "CREATE ROLE"
@@ -78,6 +82,9 @@ pub async fn run(
             let mut role = role_to_alter(&catalog, &roles, role)?;
             check_alter(admin, &role, options)?;
             apply_options(&mut role, options, settings, &mut notices)?;
+            if options.password.is_some() {
+                role.keeps_trust = may_keep_trust(gateway, &catalog, &role).await?;
+            }
             roles.put(role);
             "ALTER ROLE"
         }
@@ -126,10 +133,24 @@ pub async fn run(
     };
 
     if roles.has_changed_since(&before) {
-        notices.extend(check_superuser_can_login(&catalog, &roles)?);
+        if before.has_ended_trust() || roles.has_ended_trust() {
+            roles.end_trust();
+        }
+        notices.extend(check_superuser_can_login(&catalog, &roles, gateway.trust())?);
         store_roles(pending, roles);
     }
     Ok((tag, notices))
+}
+
+/// Returns whether the new password of `role` leaves a trusting node's trust in place (see [`gateway::login`]).
+async fn may_keep_trust(gateway: &Gateway, catalog: &CatalogSnapshot, role: &Role) -> SqlResult<bool> {
+    let is_trusting = gateway.trust() != Trust::Nobody
+        && !catalog.configuration().has_login_rules()
+        && !catalog.roles().has_ended_trust();
+    if !is_trusting || role.superuser || role.verifier.is_none() {
+        return Ok(false);
+    }
+    Ok(gateway.config().pd.cluster_version().await?.allows(Feature::PasswordUnderTrust))
 }
 
 /// Grants the memberships of the new `role`: those of its creator, and those after IN ROLE, ROLE and
@@ -204,7 +225,7 @@ fn grant_on_namespaces(
 
 /// Fails with 55000 if a change of roles leaves no superuser able to log in. Returns a notice when the cluster's first
 /// password is set or its last one is removed. Does nothing if custom login rules (`hba`) are in use.
-fn check_superuser_can_login(catalog: &CatalogSnapshot, now: &Roles) -> SqlResult<Option<SqlError>> {
+fn check_superuser_can_login(catalog: &CatalogSnapshot, now: &Roles, trust: Trust) -> SqlResult<Option<SqlError>> {
     if catalog.configuration().has_login_rules() {
         return Ok(None);
     }
@@ -218,7 +239,7 @@ fn check_superuser_can_login(catalog: &CatalogSnapshot, now: &Roles) -> SqlResul
                 "Give a password without VALID UNTIL to a superuser that may log in first, for example to postgres.",
             ));
     }
-    Ok(password_auth_change_notice(before, now))
+    Ok(password_auth_change_notice(before, now, trust))
 }
 
 pub(crate) fn store_roles(pending: &mut PendingDdl, mut roles: Roles) {
@@ -342,8 +363,16 @@ fn set_session_default(
 }
 
 /// Returns a notice if the change turns password authentication on or off.
-fn password_auth_change_notice(before: &Roles, now: &Roles) -> Option<SqlError> {
-    match (before.has_passwords(), now.has_passwords()) {
+fn password_auth_change_notice(before: &Roles, now: &Roles, trust: Trust) -> Option<SqlError> {
+    match (before.has_ended_trust(), now.has_ended_trust()) {
+        (false, false) if !before.has_passwords() && now.has_passwords() => {
+            let message = if trust == Trust::Everybody {
+                "this node asks for no password until a superuser has one"
+            } else {
+                "from now on only the operating-system user of the node can log in as a role without a password"
+            };
+            Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
+        }
         (false, true) => {
             let message = "from now on every client is asked for a password";
             Some(

@@ -5,8 +5,16 @@
 //!
 //! ```text
 //!   host all all all scram-sha-256
-//!   host all all all trust             only on a trusting node (demo, --insecure), and only until a role has a password
+//!   host all all all trust             only on a node with some `Trust`, and only until a password ends that
 //! ```
+//!
+//! Setup guides begin with a role and its password, long before a superuser has one. On a trusting node such a password
+//! does not lock the superusers out. An insecure node goes on trusting everybody. A single node must protect the role,
+//! which it could not if anybody could be `postgres`. So it asks everybody, except that its own user, who can read the
+//! data directory anyway, may still use the roles without a password.
+//!
+//! That such a password keeps the trust is stored with it (`Role::keeps_trust`), and not concluded from the lack of a
+//! superuser's. So passwords that have once closed a cluster keep it closed, however the superusers have lost theirs.
 //!
 //! An unknown role, an expired password and a role without a password all get a mock SCRAM exchange that cannot
 //! succeed, so the exchange does not reveal which roles exist. Roles and rules are part of the catalog, and a gateway
@@ -34,6 +42,38 @@ pub use self::{
     rules::LoginRequest,
     verifier::{Md5Hash, Verifier},
 };
+
+/// Whom a node admits without a password under the default rules, until a password [ends trust](Role::ends_trust).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Trust {
+    /// Nobody.
+    #[default]
+    Nobody,
+    /// Everybody while no role has a password, and then [the node's own user](admits_node_user). This is a single node.
+    NodeUser,
+    /// Everybody. This is a node with `--insecure`.
+    Everybody,
+}
+
+impl Trust {
+    fn admits_everybody(self, roles: &Roles) -> bool {
+        match self {
+            Trust::Nobody => false,
+            Trust::NodeUser => !roles.has_passwords(),
+            Trust::Everybody => !roles.has_ended_trust(),
+        }
+    }
+}
+
+/// Returns whether a client needs no password for the role `user` if the node's own operating-system user runs it,
+/// although other clients do.
+pub fn admits_node_user(roles: &Roles, configuration: &Configuration, trust: Trust, user: &str) -> bool {
+    trust == Trust::NodeUser
+        && !configuration.has_login_rules()
+        && roles.has_passwords()
+        && !roles.has_ended_trust()
+        && roles.named(user).is_some_and(|role| role.verifier.is_none())
+}
 
 /// The authentication that is required of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,8 +131,8 @@ fn mentions_alter_system(code: &str) -> bool {
 }
 
 /// Returns the login rules in force on a node: the configured ones, or else the default.
-pub fn rules_in_force<'a>(roles: &Roles, configuration: &'a Configuration, trusting: bool) -> SqlResult<&'a [Rule]> {
-    Ok(configuration.login_rules()?.unwrap_or(default_rules(trusting && !roles.has_passwords())))
+pub fn rules_in_force<'a>(roles: &Roles, configuration: &'a Configuration, trust: Trust) -> SqlResult<&'a [Rule]> {
+    Ok(configuration.login_rules()?.unwrap_or(default_rules(trust.admits_everybody(roles))))
 }
 
 /// Returns how the client must authenticate, or 28000 if the rules reject it. `now_us` (microseconds since 1970 UTC)
@@ -100,7 +140,7 @@ pub fn rules_in_force<'a>(roles: &Roles, configuration: &'a Configuration, trust
 pub(crate) fn required_credential(
     roles: &Roles,
     configuration: &Configuration,
-    trusting: bool,
+    trust: Trust,
     applicant: &LoginRequest<'_>,
     now_us: i64,
 ) -> SqlResult<RequiredCredential> {
@@ -116,7 +156,7 @@ pub(crate) fn required_credential(
             .zip(roles.named(group))
             .is_some_and(|(user, group)| roles.reached(user.oid, false).contains(&group.oid))
     };
-    let rule = rules_in_force(roles, configuration, trusting)?.iter().find(|rule| rule.matches(applicant, is_member));
+    let rule = rules_in_force(roles, configuration, trust)?.iter().find(|rule| rule.matches(applicant, is_member));
     let rule = rule.ok_or_else(|| refused(&format!("no pg_hba.conf entry for {client}")))?;
 
     let identities = match &rule.map {
@@ -226,6 +266,26 @@ mod tests {
     }
 
     #[test]
+    fn only_a_password_that_was_set_under_trust_keeps_it() {
+        let configuration = Configuration::default();
+        let mut roles = Roles::default();
+        let verifier = Some(PENCIL.to_owned());
+        let app = Role { oid: 20_000, name: "app".to_owned(), verifier, keeps_trust: true, ..Role::default() };
+        let admits_own = |roles: &Roles, trust, user| admits_node_user(roles, &configuration, trust, user);
+
+        roles.put(app.clone());
+        assert!(Trust::Everybody.admits_everybody(&roles) && !Trust::NodeUser.admits_everybody(&roles));
+        assert!(admits_own(&roles, Trust::NodeUser, "postgres") && !admits_own(&roles, Trust::NodeUser, "app"));
+        assert!(!admits_own(&roles, Trust::Nobody, "postgres"));
+
+        // The first is what release 0.2 has stored.
+        for closing in [Role { keeps_trust: false, ..app.clone() }, Role { superuser: true, ..app }] {
+            roles.put(closing);
+            assert!(!Trust::Everybody.admits_everybody(&roles) && !admits_own(&roles, Trust::NodeUser, "postgres"));
+        }
+    }
+
+    #[test]
     fn from_the_first_password_on_everybody_is_asked() {
         let mut roles = Roles::default();
         let configuration = Configuration::default();
@@ -238,12 +298,12 @@ mod tests {
         };
 
         assert!(
-            required_credential(&roles, &configuration, false, &applicant("postgres"), 5).is_err(),
+            required_credential(&roles, &configuration, Trust::Nobody, &applicant("postgres"), 5).is_err(),
             "only a trusting node admits without a password"
         );
 
         let proof = |roles: &Roles, user, now_us| {
-            required_credential(roles, &configuration, true, &applicant(user), now_us).unwrap()
+            required_credential(roles, &configuration, Trust::Everybody, &applicant(user), now_us).unwrap()
         };
         assert_eq!(proof(&roles, "postgres", 5), RequiredCredential::None);
         assert!(admit(&roles, "ann").is_err());

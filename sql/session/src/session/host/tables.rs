@@ -107,11 +107,7 @@ pub(super) fn session_system_view(
         "pg_prepared_statements" => pg_prepared_statements(statements),
         "pg_hba_file_rules" => {
             let catalog = view.snapshot();
-            pg_hba_file_rules(login::rules_in_force(
-                catalog.roles(),
-                catalog.configuration(),
-                view.gateway.is_trusting(),
-            )?)
+            pg_hba_file_rules(login::rules_in_force(catalog.roles(), catalog.configuration(), view.gateway.trust())?)
         }
         "pg_ident_file_mappings" => pg_ident_file_mappings(view.snapshot().configuration().user_maps()?),
         "pg_file_settings" => pg_file_settings(&view.snapshot()),
