@@ -113,8 +113,11 @@ impl RunningXid {
                 None => timestamp_now(&self.config).await.unwrap_or(Timestamp(self.xid)),
             };
 
-            *self.phase.lock() = Phase::Ended;
-            self.xids.finish_step(|log| log.finish_end(step, end_ts, status));
+            // A session that has stopped waiting for the commit has ended the transaction in the log.
+            let phase = std::mem::replace(&mut *self.phase.lock(), Phase::Ended);
+            if matches!(phase, Phase::Committing(..)) {
+                self.xids.finish_step(|log| log.finish_end(step, end_ts, status));
+            }
             outcome
         })
     }
