@@ -50,12 +50,13 @@ pub fn writes(
         (keys::window(), Some(keys::encode_u64(bound))),
     ];
 
-    for &store in lost {
-        let key = keys::store(store);
-        if let Some(value) = durable.get(&key) {
-            let store = wire::Store::decode(value.clone()).map_err(|e| corrupt(&key, e.to_string()))?;
-            let removed = wire::Store { state: StoreState::Removed as i32, ..store };
-            writes.push((key, Some(removed.encode_to_vec().into())));
+    for (key, value) in durable.iter().filter(|(key, _)| keys::is_store(key)) {
+        let store = wire::Store::decode(value.clone()).map_err(|e| corrupt(key, e.to_string()))?;
+        // A replaced store could otherwise return, with a history that the recovered regions do not share.
+        let is_retired = store.state() == StoreState::Removed && !store.replaced_at.is_empty();
+        if is_retired || lost.contains(&StoreId(store.id)) {
+            let removed = wire::Store { state: StoreState::Removed as i32, replaced_at: String::new(), ..store };
+            writes.push((key.clone(), Some(removed.encode_to_vec().into())));
         }
     }
     Ok(writes)
@@ -71,7 +72,8 @@ mod tests {
 
     #[test]
     fn what_may_have_been_handed_out_is_left_out_and_the_lost_are_removed() {
-        let store = |id| wire::Store { id, address: format!("n{id}:1"), ..wire::Store::default() };
+        let store =
+            |id| wire::Store { id, address: format!("n{id}:1"), replaced_at: "n:1".into(), ..Default::default() };
         let mut durable: BTreeMap<Bytes, Bytes> =
             [1, 2].map(|id| (keys::store(StoreId(id)), store(id).encode_to_vec().into())).into();
         durable.insert(keys::next_id(Sequence::Callers), keys::encode_u64(500));
@@ -87,6 +89,7 @@ mod tests {
         assert_eq!(number(keys::window()), 9_000 + WINDOW_MS);
         let removed = wire::Store::decode(writes[&keys::store(StoreId(2))].clone().unwrap()).unwrap();
         assert_eq!((removed.state(), removed.address.as_str()), (StoreState::Removed, "n2:1"));
+        assert_eq!(removed.replaced_at, "", "it may not return");
         assert_eq!(writes.len(), 5, "store 1 stays, store 9 was never there");
 
         durable.insert(keys::window(), Bytes::from_static(b"xx"));
