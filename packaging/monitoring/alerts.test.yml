@@ -129,6 +129,33 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'flaredb_pd_stores_replaced{job="flaredb",instance="a"}', values: 0 1 0}
+    alert_rule_test:
+      - {alertname: FlareDBStoreRebuilding, eval_time: 2m}
+      - alertname: FlareDBStoreRebuilding
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: A node has lost its data directory, and its replicas are not rebuilt yet.
+              description: Stop no other node until flaredb ctl cluster wait-ready returns. Check that its disk is mounted.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_pd_stores_by_encryption{job="flaredb",instance="a",encryption="on"}', values: 3x20}
+      - {series: 'flaredb_pd_stores_by_encryption{job="flaredb",instance="a",encryption="off"}', values: 0x9 1x10}
+    alert_rule_test:
+      - {alertname: FlareDBEncryptionMixed, eval_time: 9m}
+      - alertname: FlareDBEncryptionMixed
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: Some stores are encrypted, and others hold rows in plain text.
+              description: Run flaredb ctl encryption status, and replace the stores that differ.
+
+  - interval: 1m
+    input_series:
       - {series: 'flaredb_verify_regions_total{job="flaredb",instance="a",outcome="differs"}', values: 0x4 1x56}
       - {series: 'flaredb_verify_regions_total{job="flaredb",instance="b",outcome="differs"}', values: 0x60}
     alert_rule_test:
@@ -376,6 +403,19 @@ tests:
             exp_annotations:
               summary: A subscription is stopped by an error.
               description: The page Replication of the console shows the error.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_subscriptions{job="flaredb",instance="a",state="starting"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: FlareDBSubscriptionNotRunning, eval_time: 4m}
+      - alertname: FlareDBSubscriptionNotRunning
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: No node runs an enabled subscription.
+              description: The page Replication of the console names it. Run flaredb ctl check, and look at the nodes' logs.
 
   - interval: 1m
     input_series:

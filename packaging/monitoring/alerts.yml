@@ -75,6 +75,21 @@ groups:
           summary: "PD does not hear from a store."
           description: Run flaredb ctl store list. Remove a store that is lost for good.
 
+      - alert: FlareDBStoreRebuilding
+        expr: max by (job) (flaredb_pd_stores_replaced) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A node has lost its data directory, and its replicas are not rebuilt yet."
+          description: Stop no other node until flaredb ctl cluster wait-ready returns. Check that its disk is mounted.
+
+      - alert: FlareDBEncryptionMixed
+        expr: min by (job) (flaredb_pd_stores_by_encryption) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some stores are encrypted, and others hold rows in plain text."
+          description: Run flaredb ctl encryption status, and replace the stores that differ.
+
       - alert: FlareDBReplicasDiffer
         expr: flaredb_verify_regions_total{outcome="differs"} > 0
         labels: {severity: critical}
@@ -206,6 +221,14 @@ groups:
         annotations:
           summary: "A subscription is stopped by an error."
           description: The page Replication of the console shows the error.
+
+      - alert: FlareDBSubscriptionNotRunning
+        expr: max by (job) (flaredb_subscriptions{state="starting"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No node runs an enabled subscription."
+          description: The page Replication of the console names it. Run flaredb ctl check, and look at the nodes' logs.
 
       - alert: FlareDBBackupsFailing
         expr: max by (job) (flaredb_backup_failing) > 0 or max by (job) (flaredb_backup_lag_seconds) > 900
