@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! store ID [zone=Z] [state=draining|removed] [free=PERCENT] [cpu=PERCENT] [slow|stopping|full=yes]   registers and reports
+//!        [replaces=ID]                    it has taken the address of that store, which stops sending heartbeats
 //! silent ID                               the store stops sending heartbeats
 //! region ID START..END on=1,2,3 [leader=1] [learners=4] [joint=3:4] [bytes=N] [load=N] [as=PEER] [lags=4] [dead=3] [epoch=C/V]
 //!        [gateway=STORE]                  the region's affinity; 0 if several gateways share it
@@ -372,7 +373,16 @@ impl PlanScript {
         };
         let free = number(args, "free")?.unwrap_or(90);
         let unfit = ["slow", "stopping", "full"].map(|reason| args.take_key(reason).is_some());
-        self.cluster.put_store(wire::Store { id, labels, state: state as i32, ..wire::Store::default() });
+
+        let mut address = String::new();
+        if let Some(former) = number::<u64>(args, "replaces")? {
+            address = "shared:1".to_owned();
+            let record = self.cluster.store(StoreId(former)).ok_or("no such store")?;
+            self.cluster.put_store(crate::succession::replaced(record, &address));
+            self.silent.insert(former);
+        }
+
+        self.cluster.put_store(wire::Store { id, address, labels, state: state as i32, ..wire::Store::default() });
         self.disks.retain(|d| d.0 != id);
         self.disks.push((id, [free, number(args, "cpu")?.unwrap_or(0)], unfit));
         self.report();

@@ -1,5 +1,7 @@
 //! Tests the service on an in-memory stand-in for region 1, whose term a test can advance to depose the service.
 
+mod succession;
+
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},

@@ -24,6 +24,7 @@ mod retries;
 mod session;
 mod sorted_writes;
 mod spill;
+mod summaries;
 mod support;
 mod system_tables;
 mod temporary;

@@ -16,3 +16,4 @@ mod regions;
 mod session_relay;
 mod ttl;
 mod upgrade;
+mod wiped_nodes;

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use tests::{
     cluster::{Cluster, Node, modification_times, output, rows},
     wait,
@@ -94,6 +94,35 @@ async fn a_plain_store_shows_its_rows_and_takes_no_key() {
     assert!(has_marker(cluster.nodes()[0].data_dir()));
     let command = format!("echo {}", "1".repeat(64));
     assert_refused(&mut cluster, &["--encryption-key-command", &command], "is not encrypted").await;
+}
+
+#[tokio::test]
+async fn a_node_without_a_key_joins_an_encrypted_cluster_only_on_purpose() {
+    let command = format!("echo {}", "1".repeat(64));
+    let mut cluster = Cluster::launch_with(1, &["--encryption-key-command", &command], false);
+    cluster.wait_ready().await;
+    fill(&cluster.nodes()[0]).await;
+
+    cluster.set_extra_args(&[]);
+    let keyless = cluster.join();
+    let status = wait::until("the node is refused", LIMIT, || {
+        let status = cluster.ended(keyless);
+        async move { status.context("it runs") }
+    })
+    .await;
+    let log = cluster.nodes()[keyless].log();
+    assert!(status.code() == Some(1) && log.contains("the cluster is encrypted"), "{status}: {log}");
+    let status = cluster.nodes()[0].ctl(&["cluster", "status"]).unwrap();
+    assert!(status["encryption"] == "on" && status["stores"] == 1, "{status}");
+
+    cluster.set_extra_args(&["--allow-unencrypted"]);
+    cluster.start(keyless);
+    wait::until("the node is ready", LIMIT, || async { cluster.nodes()[keyless].get("http", "/readyz", &[]) }).await;
+    assert_eq!(cluster.nodes()[0].ctl(&["cluster", "status"]).unwrap()["encryption"], "mixed");
+    let samples = crate::metrics::scrape(&cluster.nodes()[0]).await.unwrap();
+    for state in ["on", "off"] {
+        assert_eq!(samples[&format!("flaredb_pd_stores_by_encryption{{encryption=\"{state}\"}}")], 1.0);
+    }
 }
 
 #[tokio::test]
