@@ -25,6 +25,8 @@ HISTORY = pathlib.Path(__file__).with_name("history.csv")
 ROUND_TRIPS = "tests/sim/tests/it/round_trips"
 # Two runs of one build differ by about 1 %.
 INSTRUCTION_LIMIT = 1.03
+# Idle work is only estimated. Above this share, its error could hide a slowdown.
+MAX_IDLE_SHARE = 0.1
 # The simulator's virtual time is the same for all builds.
 ANY_BUILD = "any"
 
@@ -64,12 +66,25 @@ def kind_of_build() -> str:
 
 def count_instructions(options: argparse.Namespace) -> Iterator[tuple[str, float]]:
     instructions.use_proc_auxv()
+    rounds = {}
     with instructions.counted_node(os.environ["FLAREDB_BIN"]) as node:
-        idle = instructions.idle_rate(node)
+        idle_before = instructions.idle_rate(node)
         for script, protocol, share in instructions.WORKLOADS:
-            transactions = share * options.transactions
-            rounds = [instructions.measure(node, script, protocol, transactions) for _ in range(options.rounds)]
-            yield f"instructions of {script} {protocol}", round(instructions.least_without_idle(rounds, idle))
+            workload = (script, protocol, share * options.transactions)
+            rounds[f"{script} {protocol}"] = [instructions.measure(node, *workload) for _ in range(options.rounds)]
+        # On a busy machine, the work that follows the load of the tables can outlast the first samples.
+        idle = min(idle_before, instructions.idle_rate(node))
+
+    for name, of_workload in rounds.items():
+        yield f"instructions of {name}", without_idle(of_workload, idle)
+
+
+def without_idle(rounds: list[tuple[float, float]], idle: float) -> int:
+    """`rounds` has the instructions and the seconds of a transaction, and `idle` the instructions of a second."""
+    total, seconds = min(rounds)
+    if idle * seconds > MAX_IDLE_SHARE * total:
+        raise SystemExit(f"the machine is too busy: {idle * seconds / total:.0%} of a count would be idle work")
+    return round(total - idle * seconds)
 
 
 def sum_of_round_trips(table: str) -> float:

@@ -92,6 +92,10 @@ class History(unittest.TestCase):
         line = counts.Count("2027-01-05", "abc123", "light x86_64 rustc-1.95.0", "instructions of a read", 1000)
         self.assertEqual(self.missed(dataclasses.replace(line, build="light x86_64 rustc-1.96.0"), 2, [line]), [])
 
+    def test_a_count_that_idle_work_would_distort_is_refused(self):
+        self.assertEqual(counts.without_idle([(1200, 0.01), (1010, 0.01)], 1000), 1000)
+        self.assertRaises(SystemExit, counts.without_idle, [(1010, 0.5)], 1000)
+
     def test_round_trips_are_those_by_the_clock(self):
         table = (
             "node 3 leads tables    node 1   node 2\n  INSERT of 50 rows    4 (5)    2.5 (3)\n  block   10 (10)   9 (9)"
