@@ -21,7 +21,7 @@ use super::portal::{Portal, PortalResultDelivery, PreparedStatement, no_statemen
 use crate::{
     keyplan::KeyPlan,
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
-    session::StatementPreparer,
+    session::{StatementPreparer, transaction::as_of::explain_missing_table},
 };
 
 /// Returns `catalog` as seen with the search path that was in effect at the portal's Bind or DECLARE. A query AS OF
@@ -202,7 +202,10 @@ impl StatementPreparer<'_> {
             Some(sql) => self.node.planner.analyze(sql, &catalog, options),
             None => self.node.planner.plan(sql, command, &catalog, options),
         };
-        let plan = plan.map_err(|error| error.shifted(prepared.sql_offset))?;
+        let plan = match plan.map_err(|error| error.shifted(prepared.sql_offset)) {
+            Err(error) if self.access.transaction.is_as_of() => return Err(explain_missing_table(error)),
+            plan => plan?,
+        };
 
         if !(prepared.simple || plan.same_result(&prepared.plan)) || plan.param_types != prepared.plan.param_types {
             return Err(SqlError::result_type_changed());

@@ -52,6 +52,20 @@ async fn the_clause_holds_for_its_table_wherever_that_stands() {
 }
 
 #[tokio::test]
+async fn a_table_that_is_younger_than_the_time_is_explained() {
+    let local = local();
+    let node = node(&local).await;
+    let mut session = connect(&node);
+    let before = format!("as of system time {}", local.client.timestamp().await.unwrap());
+    run(&mut session, &["create table t (id int)"]).await;
+
+    for query in [format!("select * from t {before}"), format!("select * from t {before} except table t")] {
+        let error = rows(&mut session, &query).await.unwrap_err();
+        assert!(error.hint.as_ref().is_some_and(|hint| hint.contains("names of that time")), "{query}: {error:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_column_of_the_past_can_be_named_with_its_schema() {
     play_after_mistake(
         "select public.t.id from public.t AS OF THEN where public.t.id not in (select public.t.id from t) => 3
