@@ -209,8 +209,22 @@ tests:
         exp_alerts:
           - exp_labels: {job: flaredb, instance: a, severity: warning}
             exp_annotations:
-              summary: The Raft log of a is written slowly.
+              summary: The Raft log or the state of a is written slowly.
               description: PD moves leaders away from it. Look at the disk and at what else uses it.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_store_flush_debt{job="flaredb",instance="a"}', values: 50x60}
+      - {series: 'flaredb_store_apply_debt{job="flaredb",instance="b"}', values: 49x60}
+    alert_rule_test:
+      - {alertname: FlareDBFlushBehind, eval_time: 1m}
+      - alertname: FlareDBFlushBehind
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: Writes on a wait for its state engine.
+              description: Large writes are delayed or refused. Look at the disk, or write less.
 
   - interval: 1m
     input_series:

@@ -139,8 +139,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The Raft log of {{ $labels.instance }} is written slowly."
+          summary: "The Raft log or the state of {{ $labels.instance }} is written slowly."
           description: PD moves leaders away from it. Look at the disk and at what else uses it.
+
+      - alert: FlareDBFlushBehind
+        expr: flaredb_store_flush_debt >= 50 or flaredb_store_apply_debt >= 50
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes on {{ $labels.instance }} wait for its state engine."
+          description: Large writes are delayed or refused. Look at the disk, or write less.
 
       - alert: FlareDBCompactionBehind
         expr: flaredb_store_compaction_debt >= 50
