@@ -65,7 +65,7 @@ pub(super) struct PlanScript {
     rules: Rules,
     now: ClockReading,
     silent: BTreeSet<u64>,
-    disks: Vec<(u64, [u64; 2], [bool; 3])>,
+    disks: Vec<(u64, [u64; 3], [bool; 3])>,
     next_id: u64,
     placement_rules: Vec<wire::PlacementRule>,
     groups: PlacementGroups,
@@ -122,12 +122,12 @@ fn say(plan: &Plan) -> String {
 
 impl PlanScript {
     fn report(&mut self) {
-        for &(id, [free, cpu], [slow, stopping, full]) in &self.disks {
+        for &(id, [free, cpu, score], [slow, stopping, full]) in &self.disks {
             let status = StoreStatus {
                 store: Some(wire::Store { id, ..wire::Store::default() }),
                 capacity_bytes: 1_000,
                 available_bytes: free * 10,
-                slow_score: if slow { 100 } else { 0 },
+                slow_score: if slow { 100 } else { score as u32 },
                 stopping,
                 cpu_percent: cpu as u32,
                 room: i32::from(full),
@@ -384,7 +384,7 @@ impl PlanScript {
 
         self.cluster.put_store(wire::Store { id, address, labels, state: state as i32, ..wire::Store::default() });
         self.disks.retain(|d| d.0 != id);
-        self.disks.push((id, [free, number(args, "cpu")?.unwrap_or(0)], unfit));
+        self.disks.push((id, [free, number(args, "cpu")?.unwrap_or(0), number(args, "score")?.unwrap_or(0)], unfit));
         self.report();
         Ok(String::new())
     }
