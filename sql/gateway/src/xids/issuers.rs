@@ -16,9 +16,9 @@ use crate::{Gateway, config::GatewayConfig};
 /// The most attempts to add an issuer, each of which can meet a removal.
 const ADD_ATTEMPTS: usize = 10;
 /// The pause between two searches for issuers without a lease.
-const SWEEP_PAUSE: Duration = Duration::from_secs(10);
-/// That pause while an earlier process of this node is listed, whose lease ends soon after a restart.
-const RESTART_SWEEP_PAUSE: Duration = Duration::from_millis(200);
+const SWEEP_PAUSE: Duration = Duration::from_secs(60);
+/// That pause after a failure, and while an earlier process of this node is listed, whose lease ends soon.
+const SHORT_SWEEP_PAUSE: Duration = Duration::from_millis(200);
 /// The id that stands for all the gateways that a new PD does not know yet.
 const UNKNOWN_GATEWAYS: u64 = 0;
 
@@ -29,11 +29,11 @@ pub(crate) async fn remove_lapsed_forever(gateway: Weak<Gateway>, config: Gatewa
         let own = gateway.as_issuer();
         let is_predecessor = |issuer: &Issuer| issuer.store == own.store && *issuer != own;
         let pause = match gateway.remove_lapsed_issuers().await {
-            Ok(issuers) if issuers.iter().any(is_predecessor) => RESTART_SWEEP_PAUSE,
+            Ok(issuers) if issuers.iter().any(is_predecessor) => SHORT_SWEEP_PAUSE,
             Ok(_) => SWEEP_PAUSE,
             Err(error) => {
                 tracing::debug!(%error, "the issuers of transaction ids were not checked");
-                SWEEP_PAUSE
+                SHORT_SWEEP_PAUSE
             }
         };
 
