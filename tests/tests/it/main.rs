@@ -35,5 +35,6 @@ mod stale_reads;
 mod subscription;
 mod tidy;
 mod tpcc;
+mod transaction_ids;
 mod vectors;
 mod workload;
