@@ -32,14 +32,31 @@ impl Drop for Assignment<'_> {
     }
 }
 
-/// How far a transaction has come. Each [`CommitBound`] lies above the timestamps that it may have committed at.
+/// A commit under way, which may outlast its session's wait. Dropping it tells the log the result.
+struct Commit<'a> {
+    xids: &'a Xids,
+    step: StepId,
+    /// Lies above the timestamps that the transaction may have committed at.
+    bound: Option<CommitBound>,
+    /// The transaction's end, once that is known.
+    end: Option<(Timestamp, XidStatus)>,
+}
+
+impl Drop for Commit<'_> {
+    fn drop(&mut self) {
+        let latest_end = || (self.bound.as_ref().map_or(Timestamp::MAX, CommitBound::now), XidStatus::Unknown);
+        let (end_ts, status) = self.end.unwrap_or_else(latest_end);
+        self.xids.finish_step(|log| log.finish_end(self.step, end_ts, status));
+    }
+}
+
+/// How far a transaction has come.
 enum Phase {
     Open,
-    /// The commit has begun, and its outcome is not known.
-    Committing(StepId, Option<CommitBound>),
-    /// PREPARE has begun. Once its record is stored, that tells who runs.
+    /// PREPARE has begun. It commits a record below this bound, which from then on tells that the transaction runs.
     Preparing(CommitBound),
-    Ended,
+    /// The log knows of the end, or learns of it from a commit or a task.
+    Ending,
 }
 
 /// The id of an open transaction. Dropping it ends the transaction in the log, like [`RunningXid::end`].
@@ -99,7 +116,8 @@ impl RunningXid {
         Box::pin(async move {
             self.check_lease().inspect_err(|_| txn.rollback())?;
             let step = self.xids.log.lock().begin_end(self.xid);
-            *self.phase.lock() = Phase::Committing(step, options.max_commit_ts.clone());
+            let mut commit = Commit { xids: &self.xids, step, bound: options.max_commit_ts.clone(), end: None };
+            *self.phase.lock() = Phase::Ending;
 
             let outcome = txn.commit(CommitOptions { floor: CommitTsFloor::Pd, ..options }).await;
             let (commit_ts, status) = match &outcome {
@@ -113,11 +131,8 @@ impl RunningXid {
                 None => timestamp_now(&self.config).await.unwrap_or(Timestamp(self.xid)),
             };
 
-            // A session that has stopped waiting for the commit has ended the transaction in the log.
-            let phase = std::mem::replace(&mut *self.phase.lock(), Phase::Ended);
-            if matches!(phase, Phase::Committing(..)) {
-                self.xids.finish_step(|log| log.finish_end(step, end_ts, status));
-            }
+            commit.end = Some((end_ts, status));
+            drop(commit);
             outcome
         })
     }
@@ -129,17 +144,12 @@ impl RunningXid {
         Ok(())
     }
 
-    /// Ends the transaction in the log, unless its commit has done so. If that needs a timestamp, returns a future after
+    /// Ends the transaction in the log, unless its commit does that. If that needs a timestamp, returns a future after
     /// which all new snapshots know of the end. It need not be awaited.
     pub fn end(&self) -> Option<LockRelease> {
-        let phase = std::mem::replace(&mut *self.phase.lock(), Phase::Ended);
+        let phase = std::mem::replace(&mut *self.phase.lock(), Phase::Ending);
         let (status, fallback_ts) = match phase {
-            Phase::Ended => return None,
-            Phase::Committing(step, bound) => {
-                let end_ts = bound.map_or(Timestamp::MAX, |bound| bound.now());
-                self.xids.finish_step(|log| log.finish_end(step, end_ts, XidStatus::Unknown));
-                return None;
-            }
+            Phase::Ending => return None,
             Phase::Open => (XidStatus::Aborted, Timestamp(self.xid)),
             Phase::Preparing(bound) => (XidStatus::Unknown, bound.now()),
         };
