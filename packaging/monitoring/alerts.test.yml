@@ -15,7 +15,22 @@ tests:
           - exp_labels: {job: flaredb, instance: a, severity: critical}
             exp_annotations:
               summary: a does not answer.
-              description: Look at its log. Exit code 74 means that its disk failed.
+              description: Look at its log. Exit code 74 means that its disk failed, and 70 that a vital task did.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_task_failing{job="flaredb",instance="a",task="pg_cron"}', values: 0 0 0 1 0x56}
+      - {series: 'flaredb_task_failing{job="flaredb",instance="b",task="pg_cron"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: FlareDBTaskFailing, eval_time: 1m}
+      - alertname: FlareDBTaskFailing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, task: pg_cron, severity: warning}
+            exp_annotations:
+              summary: The task pg_cron has failed on a.
+              description: It restarts by itself. flaredb.tasks and the log have the reason.
+      - {alertname: FlareDBTaskFailing, eval_time: 30m}
 
   - interval: 1m
     input_series:

@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer."
-          description: Look at its log. Exit code 74 means that its disk failed.
+          description: Look at its log. Exit code 74 means that its disk failed, and 70 that a vital task did.
 
       - alert: FlareDBNodeNotReady
         expr: flaredb_up == 0
@@ -18,6 +18,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} runs but does not serve."
           description: Its /readyz gives the reason, such as being cut off from the other nodes.
+
+      - alert: FlareDBTaskFailing
+        expr: max_over_time(flaredb_task_failing[15m]) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The task {{ $labels.task }} has failed on {{ $labels.instance }}."
+          description: It restarts by itself. flaredb.tasks and the log have the reason.
 
       - alert: FlareDBLinkFailed
         expr: flaredb_link_relayed > 0
