@@ -34,7 +34,7 @@ pub fn binary() -> &'static Path {
 fn built_binary() -> PathBuf {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
-        .args(["build", "--quiet", "--workspace", "--bin", "flaredb"])
+        .args(["build", "--quiet", "--workspace", "--features", "sim/sql,sim/planted-bugs", "--bin", "flaredb"])
         .current_dir(source::root())
         .status()
         .expect("cargo runs");
@@ -83,6 +83,11 @@ impl Node {
     /// across restarts. The cluster must come from [`Cluster::launch_with_clocks`].
     pub fn shift_clock(&self, ms: i64) {
         self.clock.as_ref().expect("launched with clocks").set(ms);
+    }
+    /// The folder in which a file with a standing task's name makes that task panic. The cluster must come from
+    /// [`Cluster::launch_with_planted_panics`].
+    pub fn planted_panics(&self) -> PathBuf {
+        self.data_dir.with_extension("panics")
     }
     /// Returns everything that the node has logged so far, across restarts.
     pub fn log(&self) -> String {
@@ -215,6 +220,7 @@ pub struct Cluster {
     zones: Vec<String>,
     simulates_power_failure: bool,
     shifts_clocks: bool,
+    plants_panics: bool,
     /// Whether `wait_ready` has been called before.
     was_awaited: AtomicBool,
     certs: Option<String>,
@@ -239,6 +245,14 @@ impl Cluster {
         let mut cluster = Self::without_nodes(nodes);
         cluster.set_extra_args(extra_args);
         cluster.shifts_clocks = true;
+        Self::bootstrap(cluster)
+    }
+
+    /// Like `launch`, with extra arguments, and with nodes that obey [`Node::planted_panics`].
+    pub fn launch_with_planted_panics(nodes: usize, extra_args: &[&str]) -> Cluster {
+        let mut cluster = Self::without_nodes(nodes);
+        cluster.set_extra_args(extra_args);
+        cluster.plants_panics = true;
         Self::bootstrap(cluster)
     }
 
@@ -283,6 +297,7 @@ impl Cluster {
             zones: vec![],
             simulates_power_failure: false,
             shifts_clocks: false,
+            plants_panics: false,
             was_awaited: AtomicBool::new(false),
             certs: None,
         }
@@ -378,6 +393,10 @@ impl Cluster {
         }
         if let Some(clock) = &node.clock {
             clock.preload(&mut command);
+        }
+        if self.plants_panics {
+            fs::create_dir_all(node.planted_panics()).expect("the folder is created");
+            command.env("FLAREDB_PLANTED_PANICS", node.planted_panics());
         }
 
         node.process = Some(command.spawn().expect("flaredb starts"));

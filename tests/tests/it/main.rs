@@ -32,6 +32,7 @@ mod security;
 mod sessions;
 mod slots;
 mod stale_reads;
+mod standing_tasks;
 mod subscription;
 mod tidy;
 mod tpcc;

@@ -8,6 +8,7 @@ mod features;
 mod paths;
 mod purity;
 mod sizes;
+mod spawns;
 mod style;
 mod targets;
 mod words;

@@ -178,6 +178,7 @@ const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
         "std::fs",
         &[
             "server/",
+            "raftstore/src/driver/planted_panics.rs",
             "raftstore/src/encryption/file.rs",
             "raftstore/src/engine/",
             "raftstore/src/log/",
