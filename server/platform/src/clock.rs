@@ -19,6 +19,9 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 /// The exit code after the failure of a vital task: EX_SOFTWARE of sysexits.
 const VITAL_TASK_FAILED: i32 = 70;
 
+/// The name under which the panics of all tasks other than the standing ones are counted.
+const SHORT_TASKS: &str = "short tasks";
+
 /// The real clocks: CLOCK_BOOTTIME for elapsed time, the wall clock for dates, and tokio's timer for sleeps.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
@@ -127,7 +130,7 @@ impl Tasks {
     /// Spawns the `task` of one request or connection. If it panics, only that task ends, and the panic is logged under
     /// the name `description`.
     pub fn run(&self, description: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn_on(catch_panic(description, task), &self.runtime);
+        self.tracker.spawn_on(catch_panic(self.standing().clone(), description, task), &self.runtime);
     }
     /// Cancels all present and future tasks of [`kv::Spawn::spawn_bulk`], and waits until they are gone.
     pub async fn end_bulk(&self) {
@@ -137,9 +140,10 @@ impl Tasks {
     }
 }
 
-async fn catch_panic(description: &'static str, task: impl Future<Output = ()>) {
+async fn catch_panic(registry: Arc<TaskRegistry>, description: &'static str, task: impl Future<Output = ()>) {
     if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
         tracing::error!(task = description, panic = panic_message(&*panic), "a task panicked and was ended");
+        registry.record_failure(SHORT_TASKS, panic_message(&*panic));
     }
 }
 
@@ -155,7 +159,8 @@ impl kv::Spawn for Tasks {
             Some(pause) => kv::Clock::sleep(&SystemClock, pause).then(|()| task).boxed(),
             None => task,
         };
-        let task = self.bulk_ends.clone().run_until_cancelled_owned(catch_panic("bulk", task));
+        let task = catch_panic(self.standing().clone(), "bulk", task);
+        let task = self.bulk_ends.clone().run_until_cancelled_owned(task);
         self.bulk_tracker
             .spawn_on(task, &crate::background::runtime_for_bulk().unwrap_or_else(|| self.runtime.clone()));
     }
@@ -218,5 +223,8 @@ mod tests {
         tasks.close();
         tasks.wait().await;
         assert!(tasks.is_empty());
+
+        let status = tasks.standing().statuses().remove(0);
+        assert_eq!((status.name, status.failures), (SHORT_TASKS, 1));
     }
 }
