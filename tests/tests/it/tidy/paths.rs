@@ -35,6 +35,28 @@ fn documents_name_no_stale_paths() {
     none("paths that do not exist", findings);
 }
 
+#[test]
+fn each_invariant_names_checks_that_exist() {
+    let files = source::files();
+    let repository = Repository::new(&files);
+    let architecture = files.iter().find(|file| file.path == "ARCHITECTURE.md").expect("the map of the code");
+    let section = architecture.text.split("\n## ").find(|section| section.starts_with("Invariants")).expect("the list");
+    let list = section.split("\n\n").find(|paragraph| paragraph.starts_with("1. ")).expect("the first invariant");
+
+    let mut findings = Vec::new();
+    for (index, invariant) in pattern(r"\n\d+\. ").split(list).enumerate() {
+        let checks = invariant.split_once("Checked by ").map_or("", |(_, checks)| checks);
+        let names = Vec::from_iter(checks.split('`').skip(1).step_by(2));
+        if names.is_empty() {
+            findings.push(format!("invariant {}: no line \"Checked by\"", index + 1));
+        }
+        for name in names.into_iter().filter(|name| !repository.has_product_function(name)) {
+            findings.push(format!("invariant {}: {name}", index + 1));
+        }
+    }
+    none("invariants without a function that checks them", findings);
+}
+
 /// No build of the workspace compiles the fuzzers.
 #[test]
 fn the_fuzzers_include_files_that_exist() {
@@ -90,6 +112,21 @@ impl<'a> Repository<'a> {
         let (parent, name) = path.rsplit_once("::").expect("the path has two segments");
         let owner = parent.rsplit_once("::").map_or(parent, |(_, last)| last);
         if is_type_name(owner) { self.has_member(owner, name) } else { self.has_item(parent, name) }
+    }
+
+    /// Returns whether `path` names a method or a module's function, outside of the unit tests.
+    fn has_product_function(&self, path: &str) -> bool {
+        let Some((parent, name)) = path.rsplit_once("::") else { return false };
+        let function = pattern(&format!(r"\bfn {name}\b"));
+        let block = pattern(&format!(r"(?m)^impl\b[^{{;]*\b{parent}\b"));
+        let module_suffix = format!("::{parent}::");
+
+        self.modules.iter().filter(|module| module.text.contains(name)).any(|module| {
+            let code = module.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+            let is_parent =
+                if is_type_name(parent) { block.is_match(code) } else { module.path.ends_with(&module_suffix) };
+            is_parent && function.is_match(code)
+        })
     }
 
     /// Returns whether a file that defines or implements the type `owner` has a function, constant, field or variant
@@ -177,4 +214,7 @@ fn stale_paths_are_told_from_valid_ones() {
     for span in ["shop::line", "hop::order", "shop::Order", "Line::weight", "sql/shop/src/lib", "ine.rs"] {
         assert!(repository.is_stale(span), "{span}");
     }
+
+    let names = ["Line::price", "order::line::total", "order::line", "Line::weight", "price"];
+    assert_eq!(names.map(|name| repository.has_product_function(name)), [true, true, false, false, false]);
 }
