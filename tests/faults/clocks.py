@@ -5,7 +5,7 @@
 Each combination gets a new cluster with a TTL table, a cron job and a backup schedule. No live row may be lost, and
 work must go on within 15 s. Times from before, during and after the fault are read AS OF SYSTEM TIME, and restored into
 new clusters. Each result must be exact. Only after a jump of all clocks may a time be refused instead, and the refusal
-must name the timestamps that the time may mean. Any other error is a miss.
+must name the timestamps that the time may mean. Any other error is a miss, and so is a transaction that the jump ends.
 """
 
 import argparse
@@ -213,13 +213,27 @@ class Run:
         ticks = self.sql("SELECT count(*) FROM ticks")
         wait_for(f"cron runs {when}", PROGRESS_SECONDS, lambda: self.sql("SELECT count(*) FROM ticks") > ticks)
 
+    def shift_during_transaction(self, nodes, shift_seconds):
+        """A step ahead looks like a pause of the machine, but must end no transaction and no lock."""
+        lost_to = ""
+        with connect(self.cluster, self.shifted) as session:
+            session.execute("BEGIN; SELECT pg_advisory_lock(1); SELECT n FROM counter")
+            self.cluster.shift_clocks(nodes, shift_seconds)
+            settled_at = time.monotonic() + SETTLE_SECONDS
+            try:
+                while time.monotonic() < settled_at:
+                    session.execute("SELECT n FROM counter")
+                session.execute("COMMIT")
+            except psycopg.Error as error:
+                lost_to = str(error).strip()
+        self.holds("an open transaction outlasts the jump", not lost_to, lost_to)
+
     def suffer(self, shift_seconds):
         nodes = range(3) if self.are_all_wrong else [self.shifted]
         self.take_sample("before")
         self.insert_events()
 
-        self.cluster.shift_clocks(nodes, shift_seconds)
-        time.sleep(SETTLE_SECONDS)
+        self.shift_during_transaction(nodes, shift_seconds)
         self.check_events("after the jump")
         if not self.are_all_wrong:
             self.check_lone_wrong_node()
