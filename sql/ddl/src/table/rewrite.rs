@@ -12,6 +12,8 @@
 //! ```text
 //!   copy at a snapshot ──► catch up with the changed keys ──► ACCESS EXCLUSIVE ──► catch up once more ──► commit
 //! ```
+//!
+//! A failure before the lock may be one that an open transaction is about to mend. The session then waits and tries again.
 
 use std::{collections::VecDeque, sync::Arc};
 
