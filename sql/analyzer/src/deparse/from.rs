@@ -102,8 +102,11 @@ impl<'t> Printer<'t> {
     fn function_source(&mut self, item: &FromItem, relation: &'t Relation, function: &'t FromFunction) -> Result<()> {
         let has_definitions = function.coldefs.contains(&true);
         let arrays = function.calls.iter().map(|(call, _)| unnested_array(call)).collect::<Option<Vec<_>>>();
+        // The function gets the names of a column definition list, so a stored text has its aliases apart from them.
+        let own_names = relation.columns.iter().map(|column| &column.name);
+        let hides_names = self.names.is_stored() && !own_names.eq(&self.column_names(item)?);
         match (&function.calls[..], arrays) {
-            ([(call, _)], _) if has_definitions && !function.ordinality => {
+            ([(call, _)], _) if has_definitions && !function.ordinality && !hides_names => {
                 self.source_call(call)?;
                 self.alias(" ", item)?;
                 return self.column_definitions(&self.column_names(item)?, &relation.columns);

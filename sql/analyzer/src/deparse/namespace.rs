@@ -41,7 +41,7 @@ pub(super) struct Item {
     pub has_column_aliases: bool,
     /// The names that USING demands, by position.
     demanded: BTreeMap<usize, String>,
-    /// The names that the USING clauses of enclosing joins have taken.
+    /// The names that the USING clauses of enclosing joins and queries have taken.
     reserved: Vec<String>,
 }
 
@@ -89,6 +89,44 @@ fn reads_relation(query: &Query, levels_up: usize, relation: usize) -> bool {
     query.all_exprs(levels_up).into_iter().any(|(expr, depth)| expr.find(depth, &mut reads).is_some())
 }
 
+/// Returns whether a query has an expression of the query that is `levels_up` further out.
+fn reads_value(query: &Query, levels_up: usize, value: &Expr) -> bool {
+    let mut reads = |expr: &Expr, depth| {
+        let mut raised = (expr.ty == value.ty).then(|| value.clone())?;
+        raised.raise(depth);
+        (raised == *expr).then_some(())
+    };
+    query.all_exprs(levels_up).into_iter().any(|(expr, depth)| expr.find(depth, &mut reads).is_some())
+}
+
+/// Returns the merged columns of outer queries that `query` names without a qualifier. A column of its own with such a
+/// name would hide them.
+fn outer_merged_names(query: &Query, outer: &[Namespace<'_>]) -> Vec<String> {
+    let mut names = Vec::new();
+    for (levels_up, level) in (1..).zip(outer.iter().rev()) {
+        for (join, item) in level.joins.iter().filter(|(join, _)| join.alias.is_none() && join.using_alias.is_none()) {
+            for (position, (_, value)) in join.columns.iter().enumerate().take(join.using.len()) {
+                if value.as_var().is_none() && reads_value(query, levels_up, value) {
+                    names.extend(item.column(position).cloned());
+                }
+            }
+        }
+    }
+    names
+}
+
+/// Returns whether a query, or one within it, has this alias after USING.
+fn has_using_alias(query: &Query, name: &str) -> bool {
+    fn is_in(item: &FromItem, name: &str) -> bool {
+        let FromItem::Join(join) = item else { return false };
+        join.using_alias.as_deref() == Some(name) || is_in(&join.left, name) || is_in(&join.right, name)
+    }
+
+    let mut has_alias = false;
+    tree::visit_queries(query, &mut |query| has_alias |= query.from.iter().any(|item| is_in(item, name)));
+    has_alias
+}
+
 /// Returns how often the text of some expressions, each with its depth, names a column of the query at depth 0.
 fn count_mentions<'e>(exprs: impl IntoIterator<Item = (&'e Expr, usize)>, column: Var) -> usize {
     let is_column = |part: &Expr, levels_up: usize| part.as_var() == Some(Var { levels_up, ..column });
@@ -122,8 +160,9 @@ impl<'t> Namespace<'t> {
         let relations = query.relations.iter().map(|_| Item::default()).collect();
         let merged_names = query.from.iter().any(has_computed_column).then(Vec::new);
         let mut namespace = Namespace { query, relations, joins: Vec::new(), open_joins: Vec::new(), merged_names };
+        let reserved = if names.is_stored() { outer_merged_names(query, outer) } else { Vec::new() };
         for item in &query.from {
-            namespace.name_merged_columns(item, BTreeMap::new(), Vec::new());
+            namespace.name_merged_columns(item, BTreeMap::new(), reserved.clone());
         }
         namespace.name_items(names, outer)?;
 
@@ -207,7 +246,13 @@ impl<'t> Namespace<'t> {
                 }
                 _ => relation.name.clone(),
             };
-            item.name = if is_row(at) { own_name.clone() } else { choose(&own_name) };
+            // An alias after USING is never changed, so a table that is renamed to it keeps its former name.
+            let mut queries = outer.iter().map(|level| level.query).chain([query]);
+            let keeps_name = names.is_stored()
+                && own_name != relation.name
+                && queries.any(|query| has_using_alias(query, &own_name));
+            let preferred = if keeps_name { &relation.name } else { &own_name };
+            item.name = if is_row(at) { own_name.clone() } else { choose(preferred) };
             let is_named = relation.oid != 0 || relation.cte.is_some() || is_table_function(relation);
             item.has_alias = relation.alias.is_some() || item.name != own_name || !is_named;
         }

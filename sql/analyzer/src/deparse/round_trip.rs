@@ -4,7 +4,7 @@
 //! meaning. Tests also apply it to each query and write that they run.
 //!
 //! The trees are compared without what has no meaning: aliases, positions, and whether a cast was spelled out. The
-//! names of output columns count, and so do those of the fields of whole rows.
+//! names of output columns count, and so do those of the fields of whole rows and of column definition lists.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use pg::{
     ast::Node,
     catalog::{Catalog, StoredSql},
     oid,
-    tree::{self, Expr, ExprKind, FromItem, Func, Join, Query, visit_queries_mut},
+    tree::{self, Expr, ExprKind, FromItem, Func, Join, Query, Relation, visit_queries_mut},
 };
 
 use super::{Deparser, Rows, STORED_SETTINGS};
@@ -31,6 +31,17 @@ fn remove_join_names(item: &mut FromItem) {
     if let FromItem::Join(join) = item {
         **join = Join::new(join.kind, join.left.clone(), join.right.clone(), join.on.take());
         [&mut join.left, &mut join.right].into_iter().for_each(remove_join_names);
+    }
+}
+
+/// Removes the names of a relation's columns, but for those that a function gets from a column definition list.
+fn remove_column_names(relation: &mut Relation) {
+    let calls = relation.function.iter().flat_map(|function| function.calls.iter().zip(&function.coldefs));
+    let mut are_defined = calls.flat_map(|((_, count), is_defined)| std::iter::repeat_n(*is_defined, *count));
+    for column in &mut relation.columns {
+        if are_defined.next() != Some(true) {
+            column.name.clear();
+        }
     }
 }
 
@@ -80,7 +91,7 @@ fn normalized(mut statement: Query) -> Query {
         query.from.iter_mut().for_each(remove_join_names);
         for relation in &mut query.relations {
             (relation.name, relation.alias, relation.lateral, relation.permissions) = Default::default();
-            relation.columns.iter_mut().for_each(|column| column.name.clear());
+            remove_column_names(relation);
         }
     });
     statement
