@@ -106,7 +106,7 @@ def run(server, scripts, folder):
     with server:
         psql = ["psql", "-Xq", "-h", "127.0.0.1", "-p", str(server.sql_port()), "-U", "postgres"]
         # PostgreSQL runs with this login rule too.
-        # Without it, the first password of a role would make FlareDB ask for passwords.
+        # Without it, the first password of a superuser would make FlareDB ask for passwords.
         trust = ["-c", "ALTER SYSTEM SET hba = 'host all all all trust'"] if isinstance(server, FlareDB) else []
         subprocess.run([*psql, *trust, "-c", f"CREATE DATABASE {DATABASE}"], check=True)
         for script in scripts:

@@ -4,6 +4,7 @@ mod admin_service;
 mod cron;
 mod exact_times;
 mod health;
+mod interrupted_waits;
 mod long_rows;
 mod membership;
 pub(crate) mod placed_rows;

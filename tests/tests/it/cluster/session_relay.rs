@@ -119,6 +119,9 @@ async fn a_relayed_session_keeps_its_address_its_cancel_key_and_its_limit() {
     let port = session.client_address.port();
     let activity = format!("SELECT client_addr, application_name FROM pg_stat_activity WHERE client_port = {port}");
     assert_eq!(rows(&direct.client, &activity).await, "127.0.0.2|shop", "the session is listed once");
+    let addresses = "SELECT inet_client_addr(), inet_client_port(), inet_server_addr(), inet_server_port()";
+    let expected = format!("127.0.0.2|{port}|127.0.0.1|{}", entry_node.sql_port());
+    assert_eq!(rows(&session.client, addresses).await, expected, "those of the client's own connection");
 
     // Both messages are many times as long as the relay's buffers.
     let text = "0123456789".repeat(100_000);

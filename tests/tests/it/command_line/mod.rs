@@ -1,5 +1,7 @@
 //! The command line as a newcomer or a test suite uses it: defaults, free ports, and units.
 
+mod first_password;
+mod hangup;
 mod port_secret;
 mod saved_files;
 mod settings;
