@@ -14,11 +14,12 @@
 //! The commit itself goes on in the background, where it settles the outcome and removes its locks. After 08007 it may
 //! still take effect, so the transaction's table locks and advisory locks last until it has ended.
 
-use std::{future::pending, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     store::prepared::PREPARED_PID,
+    user_types,
 };
 use futures::{
     FutureExt,
@@ -27,7 +28,7 @@ use futures::{
 use gateway::cancel::{StatementGuard, statement_timeout_error, transaction_timeout_error};
 use kv::{Instant, Txn};
 
-use crate::session::TransactionAccess;
+use crate::session::{Session, TransactionAccess};
 
 /// How long a step of a small commit is not interrupted. A cluster that works needs some milliseconds.
 const MIN_PATIENCE: Duration = Duration::from_millis(500);
@@ -37,6 +38,11 @@ const PATIENCE_PER_KEY: Duration = Duration::from_micros(500);
 const MAX_PATIENCE: Duration = Duration::from_secs(5);
 /// How long an interrupted commit whose outcome is in doubt gets to find it out.
 const OUTCOME_WAIT: Duration = Duration::from_millis(250);
+
+/// The age from which the catalog lease shows that PD does not answer. It is renewed at least once a second.
+const SILENT_PD_AFTER: Duration = Duration::from_millis(1500);
+/// How often an interrupted schema change checks the age of the lease.
+const LEASE_POLL: Duration = Duration::from_millis(100);
 
 /// What interrupts the steps that end a transaction.
 pub(super) struct CommitWait {
@@ -99,6 +105,37 @@ impl CommitWait {
 pub(super) fn is_interruption(error: &SqlError) -> bool {
     error.severity == Severity::Fatal
         || [SqlState::QUERY_CANCELED, SqlState::TRANSACTION_RESOLUTION_UNKNOWN].contains(&error.sqlstate)
+}
+
+impl Session {
+    /// Runs `attempt` at a schema change, which must not commit the session's transaction.
+    ///
+    /// A schema change heeds an interrupt by itself in its long steps, and then cleans up. Between them it has many
+    /// short requests, which wait only if the cluster is unavailable. Then it could not clean up either, and is dropped.
+    pub(crate) async fn unless_unavailable<'a, T>(
+        &'a mut self,
+        attempt: impl FnOnce(&'a mut Session) -> BoxFuture<'a, SqlResult<T>>,
+    ) -> SqlResult<T> {
+        let wait = CommitWait::new(self.guard());
+        let gateway = Arc::clone(&self.gateway);
+        let before = self.snapshot();
+        let given_up = async {
+            let cause = wait.interrupted().await;
+            while gateway.lease_age().is_some_and(|age| age < SILENT_PD_AFTER) {
+                wait.guard.clock.sleep(LEASE_POLL).await;
+            }
+            cause
+        };
+
+        let cause = tokio::select! {
+            biased;
+            outcome = attempt(self) => return outcome,
+            cause = given_up => cause,
+        };
+        // The attempt may have registered a changed type.
+        user_types::learn(&before);
+        Err(cause)
+    }
 }
 
 impl TransactionAccess<'_> {

@@ -88,8 +88,10 @@ impl TransactionAccess<'_> {
         let client = self.gateway.client().clone();
         // Begin this transaction first, and only then check that the exporting transaction is still open. That way the
         // snapshot is protected from garbage collection without a gap.
-        let txn = client.begin_with_snapshot(ts).await?;
-        let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+        let guard = self.guard();
+        let txn = guard.clone().wait_for(client.begin_with_snapshot(ts)).await?;
+        let mut sessions =
+            guard.wait_for(client.gateways()).await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
         // The exporter either holds this snapshot for a replication slot, or has an open transaction that began no
         // later than it. `transaction` is that start timestamp, or 0.
         let exporter = sessions.find(|session| {
