@@ -307,14 +307,21 @@ impl CopyIn {
         self.row_count += rows.len() as u64;
         // A table without a primary key is keyed by a hidden row id.
         if let Some(at) = self.target.table.row_id() {
-            for row in rows.iter_mut() {
-                row[at] = Datum::Int8(access.gateway.row_ids().next().await?);
-            }
+            let row_ids = access.gateway.row_ids();
+            let numbering = async {
+                for row in rows.iter_mut() {
+                    row[at] = Datum::Int8(row_ids.next().await?);
+                }
+                SqlResult::Ok(())
+            };
+            let guard = access.guard();
+            guard.wait_for(numbering).await?;
         }
         // Skipped lines use up sequence values too.
         for (at, sequence, cast) in &self.sequence_columns {
-            let values =
-                access.backend.sequences.next(sequence, rows.len() + self.skipped_rows.positions.len()).await?;
+            let guard = access.guard();
+            let drawing = access.backend.sequences.next(sequence, rows.len() + self.skipped_rows.positions.len());
+            let values = guard.wait_for(drawing).await?;
             for (row, value) in rows.iter_mut().zip(self.skipped_rows.without_skipped(values)) {
                 row[*at] = cast.eval(&Env::of_row(&[Datum::Int8(value)]))?;
             }

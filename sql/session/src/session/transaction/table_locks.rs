@@ -357,7 +357,8 @@ impl TransactionAccess<'_> {
         // A second KV transaction is needed to store this session as a lock holder. Begin both concurrently, so that
         // their start timestamps come from one request to PD.
         let client = self.gateway.client().clone();
-        let (txn, holder_txn) = futures::future::join(self.kv_txn_for_locks(), client.begin()).await;
+        let beginning = self.guard().wait_for(client.begin());
+        let (txn, holder_txn) = futures::future::join(self.kv_txn_for_locks(), beginning).await;
         let txn = txn?;
         let holder_txn = holder_txn?;
 

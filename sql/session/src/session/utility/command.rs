@@ -210,7 +210,7 @@ impl Session {
 
         let mut attempts = 1;
         let result = loop {
-            match self.try_run_ddl(statement, single).await.transpose() {
+            match self.unless_unavailable(|session| session.try_run_ddl(statement, single).boxed()).await.transpose() {
                 Some(result) => break result,
                 None if attempts < MAX_DDL_RETRIES && !self.transaction.has_lasting_effect => attempts += 1,
                 None => break Err(SqlError::serialization("Other sessions changed the same objects.")),
