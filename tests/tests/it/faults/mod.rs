@@ -17,4 +17,5 @@ mod reused_addresses;
 mod stalls;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;
+mod together;
 mod verify;

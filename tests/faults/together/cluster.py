@@ -1,0 +1,160 @@
+"""A cluster with TLS, encryption and an audit log, and the commands of `flaredb` that reach it."""
+
+import json
+import socket
+import subprocess
+
+import psycopg
+
+from tests.faults.together.patience import HANG_SECONDS, PATIENCE_SECONDS, Fault, Setback, insist, require, until
+from tests.harness.encryption import EncryptedFlareDB
+from tests.harness.servers import DurableFlareDB
+
+PASSWORD = "together"
+# The safe point advances every half of the retention, and each step waits for that.
+FLAGS = ["--gc-retention", "6s", "--memory", "1GiB"]
+
+
+class Program:
+    """The binary under test. It remembers which of its commands have run."""
+
+    def __init__(self, path):
+        self.path = path
+        self.commands_run = set()
+
+    def line(self, command, *arguments):
+        self.commands_run.add(command)
+        return [self.path, *command.split(), *map(str, arguments)]
+
+    def attempt(self, command, *arguments, stdin=""):
+        """Runs a command, which may fail, but not crash or hang."""
+        line = self.line(command, *arguments)
+        try:
+            done = subprocess.run(line, input=stdin, capture_output=True, text=True, timeout=HANG_SECONDS)
+        except subprocess.TimeoutExpired:
+            raise Fault(f"{' '.join(line)} has not ended") from None
+
+        has_crashed = done.returncode not in (0, 1) or "panicked" in done.stderr
+        require(not has_crashed, f"{' '.join(line)} ended with {done.returncode}: {done.stderr}")
+        return done
+
+    def run(self, command, *arguments, stdin=""):
+        """Runs a command, and returns its output. Its failure is a setback."""
+        done = self.attempt(command, *arguments, stdin=stdin)
+        if done.returncode != 0:
+            raise Setback(f"flaredb {command}: {done.stderr.strip()[-1000:]} {done.stdout.strip()[-1000:]}")
+        return done.stdout
+
+    def refuses(self, reason, command, *arguments):
+        """Runs a command that must fail, with `reason` in its message."""
+        done = self.attempt(command, *arguments)
+        require(done.returncode != 0, f"flaredb {command} was not refused: {done.stdout}")
+        if reason not in done.stderr:
+            raise Setback(f"flaredb {command} does not say '{reason}': {done.stderr.strip()}")
+
+
+class Cluster(EncryptedFlareDB, DurableFlareDB):
+    def __init__(self, program, folder, count):
+        super().__init__(folder, FLAGS, pinned=False, binary=program.path, count=count)
+        self.program = program
+        self.certs = folder.with_name(f"{folder.name}-certs")
+        self.reserved_ports = {}
+        # The node through which commands go.
+        self.entry = 0
+
+        self.make_certificate("create-ca")
+        self.make_certificate("create-node", "127.0.0.1")
+        self.make_certificate("create-client", "admin", "--admin")
+
+    def __exit__(self, *_):
+        self.kill(*range(len(self.processes)))
+        for holder in self.reserved_ports.values():
+            holder.close()
+
+    def make_certificate(self, verb, *arguments):
+        self.program.run(f"cert {verb}", *self.security(), *arguments)
+
+    def security(self):
+        return ["--certs-dir", str(self.certs)]
+
+    def node_flags(self, n):
+        audit_log = self.folder / f"node{n + 1}.audit"
+        return [*super().node_flags(n), "--audit-log", str(audit_log), "--labels", f"region=here,zone={n}"]
+
+    def data_dir(self, n):
+        return self.folder / f"node{n + 1}"
+
+    def offline(self, n):
+        """The flags of a command that works on a node's files."""
+        return ["--data-dir", self.data_dir(n), "--encryption-key-file", self.key_file(n)]
+
+    def start(self, n):
+        # A bound socket that does not listen keeps the kernel from giving the port away while its node is down.
+        for port in {self.grpc[n], self.sql[n], self.http[n]} - self.reserved_ports.keys():
+            holder = self.reserved_ports[port] = socket.socket()
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            holder.bind(("127.0.0.1", port))
+
+        self.program.commands_run.add("start")
+        return super().start(n)
+
+    def stop(self, *nodes):
+        """Sends SIGTERM to these nodes, which must end with 0."""
+        for n in nodes:
+            self.processes[n].terminate()
+        for n in nodes:
+            status = self.processes[n].wait(PATIENCE_SECONDS)
+            require(status == 0, f"node {n + 1} ended with {status} after SIGTERM")
+
+    def wait_for_node(self, n):
+        def ask():
+            status = self.processes[n].poll()
+            require(status is None, f"node {n + 1} of {self.folder.name} has ended with {status}")
+            self.call("ctl cluster wait-ready", "--timeout", "20s", node=n)
+
+        insist(f"node {n + 1} of {self.folder.name} is ready", ask)
+
+    def wait_for_all_nodes(self):
+        for n in range(self.count):
+            self.wait_for_node(n)
+
+    def endpoint(self, node=None):
+        port = self.grpc[self.entry if node is None else node]
+        return ["--endpoint", f"127.0.0.1:{port}", *self.security()]
+
+    def call(self, command, *arguments, node=None, stdin=""):
+        """Runs a command against this cluster, and returns its parsed output."""
+        output = self.program.run(command, *self.endpoint(node), "--output", "json", *arguments, stdin=stdin)
+        return json.loads(output)
+
+    def ctl(self, *verb):
+        return self.call(f"ctl {' '.join(verb)}")
+
+    def set_password(self, role, password=PASSWORD):
+        self.program.run("ctl login set-password", *self.endpoint(), role, stdin=password)
+
+    def members(self):
+        """The stores that have not been removed, by their ids."""
+        return {store["id"]: store for store in self.ctl("store", "list") if store["state"] != "removed"}
+
+    def store(self, n):
+        def find():
+            address = f"127.0.0.1:{self.grpc[n]}"
+            return max((store["id"] for store in self.members().values() if store["address"] == address), default=None)
+
+        return until(f"PD lists node {n + 1}", find)
+
+    def conninfo(self, database, nodes, **options):
+        settings = {
+            "host": ",".join("127.0.0.1" for _ in nodes),
+            "port": ",".join(str(self.sql[n]) for n in nodes),
+            "dbname": database,
+            "user": "postgres",
+            "password": PASSWORD,
+            "sslmode": "verify-full",
+            "sslrootcert": str(self.certs / "ca.crt"),
+        }
+        return psycopg.conninfo.make_conninfo(**settings | options)
+
+    def connect(self, n, database, **options):
+        return psycopg.connect(self.conninfo(database, [n], connect_timeout=20, **options), autocommit=True)

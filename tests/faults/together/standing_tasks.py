@@ -1,0 +1,89 @@
+"""Each standing task of a node, and what notices if it stops working without failing.
+
+A task that fails is noticed in any case: the service `standing_tasks` reads `flaredb.tasks` after each step.
+"""
+
+# The tasks that a service needs for its progress, or a step for its end.
+NEEDED_BY = {
+    "backup schedule": "change_log",
+    "branch fills": "fill-branches",
+    "catalog changes": "change-logins",
+    "catalog lease": "readiness",
+    "catalog versions": "shard-index",
+    "dropped data": "purge",
+    "GC safe point": "garbage_collection",
+    "gRPC port": "transfers",
+    "heartbeats": "readiness",
+    "HTTP port": "readiness",
+    "notifications": "notifications",
+    "old versions": "read-views",
+    "PD discovery": "kill-pd",
+    "PD role": "move-pd",
+    "pg_cron": "cron",
+    "Raft streams": "transfers",
+    "removal of replaced stores": "replace-node",
+    "replica checks": "verify-replicas",
+    "replication slots": "garbage_collection",
+    "resolved timestamps": "slot",
+    "row-level TTL": "ttl",
+    "scheduling steps": "move-leader",
+    "SQL port": "readiness",
+    "statement probe": "readiness",
+    "statistics": "analyze-automatically",
+    "store-apply": "transfers",
+    "store-loop": "transfers",
+    "store-snap-in": "replace-node",
+    "store-snap-out": "replace-node",
+    "store-verify": "verify-replicas",
+    "subscriptions": "subscription",
+    "table loads": "relay",
+    "timestamp requests": "transfers",
+}
+
+# The others, by the reason why no probe waits for an effect of theirs.
+EXEMPT = {
+    "It acts only under more load, or on more data, than a light run has.": (
+        "cache eviction",
+        "CPU shares",
+        "memory watch",
+        "store-monitor",
+    ),
+    "It acts only after damage, a cut link or the start of a copy, which other fault tests cause.": (
+        "admission",
+        "data directory",
+        "directory generations",
+        "fencing of earlier processes",
+        "files of damaged stores",
+        "join list",
+        "links",
+        "quarantined ranges",
+        "store-scrub",
+        "summary repair",
+    ),
+    "It acts only on long transactions and waits, which would hold the safe point and the probes back.": (
+        "catalog lease expiry",
+        "lock wait reports",
+        "log of lock waits",
+        "row lock heartbeats",
+    ),
+    "It frees what nothing uses any more, or works ahead, so no client can tell when it has run.": (
+        "clean-up of query tasks",
+        "garbage",
+        "sequences",
+        "spare timestamps",
+        "SQL maintenance",
+        "store-upkeep",
+        "temporary tables",
+        "transaction id issuers",
+    ),
+    "It serves clients that this program lacks: a browser, Flight SQL and the KV service.": (
+        "console collector",
+        "console samples",
+        "console snapshots",
+        "eventual writes",
+        "Flight SQL port",
+    ),
+    "It is no task, but the count of the failures of one-time work.": ("short tasks",),
+}
+
+LISTED = NEEDED_BY.keys() | {task for tasks in EXEMPT.values() for task in tasks}

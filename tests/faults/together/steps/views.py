@@ -1,0 +1,37 @@
+"""Steps that read each view of the schema `flaredb`."""
+
+from tests.faults.together.patience import until
+from tests.faults.together.step import step
+
+# Each view, and what an aggregate over it must come to show. Other steps fill the views that are empty here.
+VIEWS = {
+    "dropped": "count(*) = count(dropped_at)",
+    "jobs": "bool_or(kind = 'old versions' AND state = 'succeeded')",
+    "locks": "count(*) = count(mode)",
+    "namespace_grants": "count(*) = 0",
+    "operators": "count(*) = count(region_id)",
+    "placement": "bool_or(replicas = 3)",
+    "region_peers": "count(DISTINCT store_id) = 3",
+    "regions": "count(*) = count(leader_store)",
+    "standby": "count(*) = 0",
+    "stashed_advice": "count(*) = count(stash_name)",
+    "statement_plans": "sum(calls) > 0",
+    "statements": "sum(calls) > 0",
+    "stores": "count(*) FILTER (WHERE state = 'up') = 3",
+    "subscriptions": "bool_and(state = 'streaming')",
+    "transactions": "count(*) = count(store_id)",
+    "usage": "bool_or(role_name = 'tenant')",
+}
+
+
+@step(*(f"view {view}" for view in VIEWS))
+def read_views(turn):
+    for view, condition in VIEWS.items():
+        turn.sql.run(f"TABLE flaredb.{view}")
+        until(f"flaredb.{view} shows {condition}", lambda: turn.sql.value(f"SELECT {condition} FROM flaredb.{view}"))
+
+
+@step("view tasks")
+def read_tasks(turn):
+    running = "SELECT count(*) = 3 FROM flaredb.tasks WHERE name = 'heartbeats' AND state = 'running'"
+    until("flaredb.tasks shows the heartbeats of all nodes", lambda: turn.sql.value(running))
