@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn a_writer_slows_down_step_by_step_with_the_debt() {
         let mib = [0, 25, 50, 75, 99, 100, 150].map(|percent| throughput(1, debt(percent)));
-        assert_eq!(mib, [10_000, 2648, 385, 45, 29, 0, 0]);
+        assert_eq!(mib, [10_000, 2648, 385, 45, 34, 0, 0]);
     }
 
     #[test]

@@ -5,10 +5,12 @@
 //! proposed, where that delays nobody else. What is committed is always applied.
 //!
 //! ```text
-//!   debt   0 ─────────────────────────── 100 ──────────────────── 150
-//!          `kv` delays writes by size    │ no heavy proposals,     │ no proposals and no appends,
-//!                                        │ no snapshots            │ except in PD's region
+//!   debt   0 ──────────────────────── 100 ─────────────────── 150 ────────────── 175
+//!          `kv` delays writes by size │ no heavy proposals,   │ no proposals     │ no appends
+//!                                     │ no snapshots          │                  │
 //! ```
+//!
+//! PD's region is exempt at each level. It adds some hundred bytes a second.
 //!
 //! Followers apply as much as their leader, so stores tell each other their debts, and a leader obeys the debt of its
 //! quorum. A minority only slows large writes, as CockroachDB's flow tokens do. If that is not enough it falls behind,
@@ -27,8 +29,11 @@ use crate::engine::EngineBacklog;
 pub const HIGH_DEBT: u32 = 50;
 /// From this debt on, heavy proposals and snapshots are refused.
 pub const LARGE_WRITES_STOP_DEBT: u32 = 100;
-/// The highest debt. Only PD's region is written here, which adds some hundred bytes a second.
-pub const ALL_WRITES_STOP_DEBT: u32 = 150;
+/// From this debt on, all proposals are refused.
+const ALL_WRITES_STOP_DEBT: u32 = 150;
+/// The highest debt, at which a follower drops appends. A quorum stops before it, so that the proposals under way still
+/// commit, and a new leader can take office.
+pub(crate) const APPENDS_STOP_DEBT: u32 = 175;
 /// The pause that a refusal by flow control asks for, in ms.
 pub const FLOW_CONTROL_BACKOFF_MS: u64 = 100;
 
@@ -68,7 +73,7 @@ pub(crate) struct Backlog {
     pub(crate) sync_age: Duration,
 }
 
-/// A store's debt by cause, each from 0 to [`ALL_WRITES_STOP_DEBT`].
+/// A store's debt by cause, each from 0 to [`APPENDS_STOP_DEBT`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rating {
     pub(crate) flush: u32,
@@ -87,7 +92,7 @@ impl Rating {
 
 fn scale(value: u64, range: Range<u64>) -> u32 {
     let percent = value.saturating_sub(range.start).saturating_mul(100) / (range.end - range.start).max(1);
-    percent.min(ALL_WRITES_STOP_DEBT.into()) as u32
+    percent.min(APPENDS_STOP_DEBT.into()) as u32
 }
 
 /// Rates a series of measurements.
@@ -204,7 +209,7 @@ mod tests {
     #[test]
     fn each_cause_of_a_stall_raises_the_debt() {
         let steps = [0, 50, 100, 150];
-        assert_eq!([128, 224, 320, 9000].map(|mib| rate(|b| b.engine.unflushed_bytes = mib * MIB).flush), steps);
+        assert_eq!([128, 224, 320, 416].map(|mib| rate(|b| b.engine.unflushed_bytes = mib * MIB).flush), steps);
         assert_eq!([8, 24, 40, 56].map(|count| rate(|b| b.engine.immutable_memtables = count).flush), steps);
         assert_eq!([10, 20, 30, 40].map(|count| rate(|b| b.engine.level_0_files = count).compaction), steps);
         assert_eq!([1, 64, 112, 160].map(|gib| rate(|b| b.engine.pending_compaction_bytes = gib << 30).debt()), steps);

@@ -145,7 +145,7 @@ impl Metrics {
             disk_slow_score: factory
                 .gauge("slow_score", "How slow the log or the state engine is, 0 to 100; from 50 on others lead."),
             compaction_debt: factory
-                .gauge("compaction_debt", "How far compaction is behind, 0 to 150; above 0 writes are delayed."),
+                .gauge("compaction_debt", "How far compaction is behind, 0 to 175; above 0 writes are delayed."),
             flush_debt: factory.gauge("flush_debt", "How far flushes are behind, on the scale of compaction_debt."),
             apply_debt: factory.gauge("apply_debt", "How far applying is behind, on the scale of compaction_debt."),
             disk_space_level: factory.gauge(

@@ -28,7 +28,7 @@ use super::StoreCore;
 use crate::{
     apply::is_expensive_to_apply,
     clock::Instant,
-    debt::{ALL_WRITES_STOP_DEBT, StoreDebts},
+    debt::{APPENDS_STOP_DEBT, StoreDebts},
     effect::ProposeRequest,
     region::membership,
 };
@@ -142,8 +142,7 @@ impl StoreCore {
 
     /// Returns whether this store takes no more entries of a region, for a full disk or for its debt.
     pub(super) fn refuses_appends(&self, region: RegionId) -> bool {
-        self.disk_space == DiskRoom::None
-            || (self.store_liveness.own_debt >= ALL_WRITES_STOP_DEBT && region != PD_REGION)
+        self.disk_space == DiskRoom::None || (self.store_liveness.own_debt >= APPENDS_STOP_DEBT && region != PD_REGION)
     }
 
     fn disk_space_of(&self, store: StoreId) -> DiskRoom {

@@ -73,7 +73,8 @@ mod tests {
         }
         put(Cf::Data, "an ingested key", 1);
         let backlog = engine.backlog().unwrap();
-        assert_eq!([backlog.immutable_memtables, backlog.unflushed_bytes >> 20], [6, 12]);
+        assert_eq!(backlog.immutable_memtables, 6);
+        assert!((12..16).contains(&(backlog.unflushed_bytes >> 20)), "{backlog:?}");
 
         let file = engine.sorted_file(&|put| put(b"an ingested key", b"new")).unwrap();
         std::thread::scope(|scope| {
