@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kv::Pd as _;
 use node::StartError;
 
 use crate::harness::{Disk, Host, Net, PATIENCE, ready, three};
@@ -44,8 +45,14 @@ async fn a_wiped_founder_and_a_newcomer_join_as_new_stores() {
     let newcomer = Host::start(&net, "d", "a,b,c", Disk::default()).await.expect("joins");
     let ids = [&wiped, &newcomer].map(|h| h.node.store().expect("runs").0);
     assert!(ids.iter().all(|id| *id > 3) && ids[0] != ids[1], "{ids:?}");
-    assert!(wiped.node.replicas().is_empty(), "a new store holds no regions yet");
-    let timestamp = kv::Pd::timestamp(&newcomer.node.pd_client()).await;
+
+    // The cluster is ready only when the former store's replicas are rebuilt.
+    ready(&hosts[0]).await;
+    let regions = hosts[0].node.pd_client().regions(&proto::KeyRange::default(), 0).await.expect("PD answers");
+    let mut peers = regions.into_iter().filter_map(|status| status.region).flat_map(|region| region.peers);
+    assert!(peers.all(|peer| peer.store_id != 3));
+
+    let timestamp = newcomer.node.pd_client().timestamp().await;
     assert!(timestamp.is_ok(), "its gateway works: {timestamp:?}");
     let txn = newcomer.node.client().begin().await.expect("PD answers");
     assert_eq!(txn.get(b"\0\x01\0\0\0\0\0\x64\0\0\0\0x").await, Ok(None));
@@ -85,5 +92,5 @@ async fn a_founding_that_stopped_half_way_goes_on() {
     let hosts = [a, b, c].map(|h| h.expect("starts"));
     let clusters = hosts.iter().map(|h| h.node.cluster()).collect::<std::collections::BTreeSet<_>>();
     assert_eq!(clusters.len(), 1);
-    assert!(kv::Pd::timestamp(&hosts[0].node.pd_client()).await.is_ok());
+    assert!(hosts[0].node.pd_client().timestamp().await.is_ok());
 }
