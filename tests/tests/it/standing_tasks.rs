@@ -11,8 +11,9 @@ use tokio_postgres::Client;
 
 use crate::metrics::scrape;
 
-/// Statements that start the tasks which run only on demand.
-const ACTIVITY: [&str; 2] = ["INSERT INTO t DEFAULT VALUES", "BEGIN; CREATE TABLE g AS SELECT 1 AS a; ROLLBACK"];
+/// Statements that start the tasks which run only on demand. The first ends what a failed round has left.
+const ACTIVITY: [&str; 3] =
+    ["ROLLBACK", "INSERT INTO t DEFAULT VALUES", "BEGIN; CREATE TABLE g AS SELECT 1 AS a; ROLLBACK"];
 
 /// Whether a task is one of the store's threads. A thread can be made to panic only at its start.
 fn is_thread(task: &str) -> bool {
@@ -82,9 +83,13 @@ async fn each_other_task_restarts_and_leaves_its_node_ready() {
 
     let tested = tokio::select! {
         tested = fail_running_tasks(&cluster, &monitor) => tested,
-        error = keep_tasks_busy(&cluster) => panic!("a statement has failed: {error:#}"),
+        error = keep_tasks_busy(&cluster) => panic!("a session has ended: {error:#}"),
     };
     assert!(tested.iter().any(|task| task == "pg_cron"), "{tested:?}");
+    for node in cluster.nodes() {
+        let client = connect_when_ready(node).await;
+        wait::until("the node commits", READY_LIMIT, || run_activity(&client)).await;
+    }
 
     // The others run only at a node's start, or for moments.
     let mut others = task_names(&monitor, "kind = 'restartable'").await;
@@ -136,7 +141,8 @@ async fn fail_running_tasks(cluster: &Cluster, monitor: &Client) -> Vec<String> 
         let failures = format!("SELECT max(failures) >= 2 FROM flaredb.tasks WHERE name = '{task}'");
         wait::until(task, READY_LIMIT, || async {
             cluster.nodes().iter().for_each(|node| plant_panic(node, task));
-            ensure!(rows(monitor, &failures).await == "t", "it has not failed twice");
+            // This query fails too if its request for a timestamp is lost in a panic.
+            ensure!(monitor.query_one(&failures, &[]).await?.get::<_, bool>(0), "it has not failed twice");
             Ok(())
         })
         .await;
@@ -169,7 +175,7 @@ async fn check_reports(cluster: &Cluster, task: &str) {
     }
 }
 
-/// Listens, holds a row lock, waits for it and writes, so that the tasks on demand run. Returns only an error.
+/// Listens, holds a row lock, waits for it and writes, so that the tasks on demand run. Returns only if a session ends.
 async fn keep_tasks_busy(cluster: &Cluster) -> anyhow::Error {
     let lock = "SELECT FROM t WHERE id = 0 FOR UPDATE";
     let holder = cluster.nodes()[0].connect().await.unwrap();
@@ -200,7 +206,10 @@ async fn keep_tasks_busy(cluster: &Cluster) -> anyhow::Error {
         loop {
             for client in &clients {
                 pacer.next().await;
-                if let Err(error) = run_activity(client).await {
+                // A statement may fail with the task that serves it, but its session goes on.
+                if let Err(error) = run_activity(client).await
+                    && client.is_closed()
+                {
                     return error;
                 }
             }

@@ -37,6 +37,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("raftstore/src/driver/time_slice.rs", 1, "a call"),
     ("server/backup/src/cluster/mod.rs", 1, "a backup or a restore"),
     ("server/backup/src/scheduler.rs", 1, "the supervised task that it runs"),
+    ("server/cli/src/start.rs", 1, "the process, whose main thread joins it"),
     ("server/console_api/src/sql.rs", 1, "a request"),
     ("server/console_api/src/table_names.rs", 1, "a read of the catalog"),
     ("server/flight/src/endpoints.rs", 1, "a statement"),
