@@ -58,6 +58,7 @@ impl Gateway {
             return Ok(lapses);
         }
 
+        catalog.resolve_doubt().await;
         catalog.check()?;
         let mut attempts = 1;
         loop {
