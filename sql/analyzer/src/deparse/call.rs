@@ -234,6 +234,9 @@ impl<'t> Printer<'t> {
         if let Some(value) = expr.as_const() {
             return self.constant(expr, value, TypeLabel::Always);
         }
+        if self.names.is_stored() && self.whole_row(expr).is_some() {
+            return self.expr(expr, Casts::Shown);
+        }
         if let Some(column) = self.column_name(expr)? {
             let mut outputs = self.level(0)?.query.outputs().enumerate();
             let is_hidden = outputs.any(|(at, other)| {

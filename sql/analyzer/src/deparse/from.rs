@@ -91,7 +91,17 @@ impl<'t> Printer<'t> {
     }
 
     fn column_aliases(&mut self, item: &FromItem) -> Result<()> {
-        let names = self.column_names(item)?;
+        let mut names = self.column_names(item)?;
+        // The last columns of a table or join stay without aliases in a stored text, so that they follow a rename.
+        let level = self.level(0)?;
+        let may_be_renamed = match item {
+            FromItem::Relation(at) => level.query.relations.get(*at).is_some_and(|relation| relation.oid != 0),
+            FromItem::Join(_) => true,
+        };
+        if self.names.is_stored() && may_be_renamed {
+            names.truncate(level.item(item).map_or(0, |item| item.aliased_width));
+        }
+
         if !names.is_empty() {
             self.name_list("(", &names);
             self.push(")");

@@ -39,6 +39,8 @@ pub(super) struct Item {
     pub columns: Vec<Slot>,
     /// Whether FROM must state the names of the columns.
     pub has_column_aliases: bool,
+    /// How many of the first columns have an alias or need one.
+    pub aliased_width: usize,
     /// The names that USING demands, by position.
     demanded: BTreeMap<usize, String>,
     /// The names that the USING clauses of enclosing joins and queries have taken.
@@ -362,6 +364,9 @@ impl Deparser<'_> {
             };
 
             item.has_column_aliases |= name != slot.name;
+            if name != slot.name || slot.position.is_some_and(|at| at < aliases.len()) {
+                item.aliased_width = item.aliased_width.max(index + 1);
+            }
             used_names.insert(name.clone());
             slot.name = name;
         }
