@@ -24,8 +24,8 @@ import time
 
 from tests.faults.together import inventory
 from tests.faults.together.agreement import check_agreement
-from tests.faults.together.cluster import Program
 from tests.faults.together.patience import describe, in_parallel, insist
+from tests.faults.together.program import Program
 from tests.faults.together.services import Services
 from tests.faults.together.session import Session
 from tests.faults.together.site import DATABASES, Site

@@ -2,55 +2,16 @@
 
 import json
 import socket
-import subprocess
 
 import psycopg
 
-from tests.faults.together.patience import HANG_SECONDS, PATIENCE_SECONDS, Fault, Setback, insist, require, until
+from tests.faults.together.patience import PATIENCE_SECONDS, insist, require, until
 from tests.harness.encryption import EncryptedFlareDB
 from tests.harness.servers import DurableFlareDB
 
 PASSWORD = "together"
 # The safe point advances every half of the retention, and each step waits for that.
 FLAGS = ["--gc-retention", "6s", "--memory", "1GiB"]
-
-
-class Program:
-    """The binary under test. It remembers which of its commands have run."""
-
-    def __init__(self, path):
-        self.path = path
-        self.commands_run = set()
-
-    def line(self, command, *arguments):
-        self.commands_run.add(command)
-        return [self.path, *command.split(), *map(str, arguments)]
-
-    def attempt(self, command, *arguments, stdin=""):
-        """Runs a command, which may fail, but not crash or hang."""
-        line = self.line(command, *arguments)
-        try:
-            done = subprocess.run(line, input=stdin, capture_output=True, text=True, timeout=HANG_SECONDS)
-        except subprocess.TimeoutExpired:
-            raise Fault(f"{' '.join(line)} has not ended") from None
-
-        has_crashed = done.returncode not in (0, 1) or "panicked" in done.stderr
-        require(not has_crashed, f"{' '.join(line)} ended with {done.returncode}: {done.stderr}")
-        return done
-
-    def run(self, command, *arguments, stdin=""):
-        """Runs a command, and returns its output. Its failure is a setback."""
-        done = self.attempt(command, *arguments, stdin=stdin)
-        if done.returncode != 0:
-            raise Setback(f"flaredb {command}: {done.stderr.strip()[-1000:]} {done.stdout.strip()[-1000:]}")
-        return done.stdout
-
-    def refuses(self, reason, command, *arguments):
-        """Runs a command that must fail, with `reason` in its message."""
-        done = self.attempt(command, *arguments)
-        require(done.returncode != 0, f"flaredb {command} was not refused: {done.stdout}")
-        if reason not in done.stderr:
-            raise Setback(f"flaredb {command} does not say '{reason}': {done.stderr.strip()}")
 
 
 class Cluster(EncryptedFlareDB, DurableFlareDB):

@@ -14,8 +14,9 @@ import sys
 import tempfile
 
 from tests.faults.together import standing_tasks
-from tests.faults.together.cluster import Cluster, Program
+from tests.faults.together.cluster import Cluster
 from tests.faults.together.patience import insist
+from tests.faults.together.program import Program
 from tests.faults.together.services import OF_CLUSTER, OF_DATABASE
 from tests.faults.together.session import Session
 from tests.faults.together.steps import STEPS

@@ -7,7 +7,6 @@ import itertools
 import random
 import secrets
 import shutil
-import subprocess
 import threading
 import time
 
@@ -55,7 +54,8 @@ class Site:
         self.program = program
         self.folder = folder
         self.serials = itertools.count(1)
-        self.clusters = []
+        # Ends the servers, also if the thread of the step that has started them never returns.
+        self.servers = contextlib.ExitStack()
         # The commands and the SQL that the binary has, as `inventory` names them.
         self.offered = set()
         self.banks = {database: bank.Bank(database) for database in DATABASES}
@@ -96,14 +96,12 @@ class Site:
     def close(self):
         self.writers_stop.set()
         self.stop_follower()
-        for cluster in self.clusters:
-            cluster.__exit__()
+        self.program.close()
+        self.servers.close()
 
     def new_cluster(self, name, count):
         """A cluster that is not started yet. It ends with the run at the latest."""
-        cluster = Cluster(self.program, self.fresh_path(name), count)
-        self.clusters.append(cluster)
-        return cluster
+        return self.servers.push(Cluster(self.program, self.fresh_path(name), count))
 
     def discard(self, cluster):
         """Ends a cluster, and deletes all but its logs."""
@@ -245,9 +243,8 @@ class Site:
             self.follower.wait()
 
     def start_follower(self):
-        line = self.program.line("restore", "--follow", *self.from_place(), *self.standby.endpoint())
-        with open(self.folder / "follower.log", "a") as log:
-            self.follower = subprocess.Popen(line, stdout=log, stderr=log)
+        flags = ["--follow", *self.from_place(), *self.standby.endpoint()]
+        self.follower = self.program.launch_with_log(self.folder / "follower.log", "restore", *flags)
 
     def replace_standby(self):
         self.stop_follower()

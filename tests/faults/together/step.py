@@ -12,8 +12,9 @@ import random
 import time
 from collections.abc import Callable
 
-from tests.faults.together.cluster import Cluster, Program
+from tests.faults.together.cluster import Cluster
 from tests.faults.together.patience import PATIENCE_SECONDS, Fault, describe, in_parallel, is_setback, require
+from tests.faults.together.program import Program
 from tests.faults.together.session import Session
 from tests.faults.together.site import Site
 

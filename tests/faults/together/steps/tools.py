@@ -3,7 +3,6 @@
 import contextlib
 import os
 import pathlib
-import subprocess
 import tempfile
 
 from tests.faults.together.cluster import PASSWORD
@@ -53,7 +52,7 @@ def migrate_from_postgresql(turn):
     with tempfile.TemporaryDirectory(prefix="flaredb-together-postgres-") as folder:
         # PostgreSQL may run as another user.
         os.chmod(folder, 0o755)
-        with Postgres(pathlib.Path(folder) / "postgres", standbys=0) as postgres:
+        with turn.site.servers.push(Postgres(pathlib.Path(folder) / "postgres", standbys=0)) as postgres:
             postgres.sql("ALTER SYSTEM SET wal_level = logical")
             postgres.crash()
             postgres.sql("CREATE TABLE item (id serial PRIMARY KEY, price int)")
@@ -90,10 +89,8 @@ def generate_files(turn):
 def run_demo(turn):
     folder = turn.site.fresh_path("demo")
     output = folder.with_suffix(".log")
-    line = turn.program.line("demo", "--nodes", 1, "--sql-listen", "127.0.0.1:0", "--data-dir", folder)
-    with output.open("w") as log:
-        demo = subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
+    flags = ["--nodes", 1, "--sql-listen", "127.0.0.1:0", "--data-dir", folder]
+    demo = turn.program.launch_with_log(output, "demo", *flags)
     try:
         until("the demo says how to connect", lambda: "psql" in output.read_text())
     finally:
