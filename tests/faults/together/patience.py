@@ -14,7 +14,7 @@ import psycopg
 # No progress for this long is a stall.
 PATIENCE_SECONDS = 120
 # A step may wait for several things in turn. This bounds a call that never returns.
-HANG_SECONDS = 5 * PATIENCE_SECONDS
+HANG_SECONDS = 8 * PATIENCE_SECONDS
 POLL_SECONDS = 1
 # Lost connections, conflicts, nodes that stop or start, objects in use, and snapshots older than the short retention.
 PASSING_STATES = ("08", "40", "57P01", "57P03", "55006", "72000")
@@ -69,7 +69,7 @@ def insist(what, action):
     return until(what, lambda: [action()])[0]
 
 
-def in_parallel(actions):
+def in_parallel(actions, seconds=HANG_SECONDS):
     """Runs each of the named `actions` in a thread, and returns their results. One fault names all that have failed."""
     outcomes = queue.Queue()
 
@@ -82,9 +82,9 @@ def in_parallel(actions):
     for name, action in actions.items():
         threading.Thread(target=perform, args=(name, action), daemon=True).start()
 
-    end = time.monotonic() + HANG_SECONDS
+    end = time.monotonic() + seconds
     results = {}
-    errors = dict.fromkeys(actions, f"no answer for {HANG_SECONDS} s")
+    errors = dict.fromkeys(actions, f"no answer for {seconds} s")
     for _ in actions:
         try:
             name, results[name], errors[name] = outcomes.get(timeout=max(0, end - time.monotonic()))

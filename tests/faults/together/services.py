@@ -9,15 +9,18 @@ import functools
 import hashlib
 import random
 import time
+import urllib.error
 import urllib.request
 
 from tests.faults.together.logs import Tail
-from tests.faults.together.patience import Fault, Setback, in_parallel, insist, require, until
+from tests.faults.together.patience import PATIENCE_SECONDS, Fault, Setback, in_parallel, insist, require, until
 from tests.faults.together.session import Session
 from tests.faults.together.site import ARCHIVE_ROWS, DATABASES, OTHER
 
 # A backup keeps its snapshot for two minutes after its end.
 BACKUP_HOLD_SECONDS = 125
+PROBE_HANG_SECONDS = 3 * PATIENCE_SECONDS
+# Keeps a session on the node that it has reached.
 NEAR = "-c flaredb.session_relay=off"
 
 # The probes by the names of their services. Each of the first kind runs in every database.
@@ -240,7 +243,9 @@ def garbage_collection(observer):
         return source.ctl("cluster", "status")["gc_safe_point"]
 
     before = insist("the safe point is read", safe_point)
-    until("the safe point advances", lambda: safe_point() > before or is_held_by_backup())
+    # A backup that has failed holds its snapshot too, and shows nowhere.
+    seconds = PATIENCE_SECONDS + BACKUP_HOLD_SECONDS
+    until("the safe point advances", lambda: safe_point() > before or is_held_by_backup(), seconds)
 
 
 @service(OF_CLUSTER)
@@ -281,7 +286,7 @@ class Services:
         self.site.check_processes()
         probes = {title: probe for (name, title), probe in self.probes.items() if {name, title}.isdisjoint(resting)}
         try:
-            in_parallel(probes)
+            in_parallel(probes, PROBE_HANG_SECONDS)
         except Fault as stall:
             # A panic or a client's error is the likely cause of a stall, so the report has both.
             try:

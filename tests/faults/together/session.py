@@ -2,7 +2,7 @@
 
 import psycopg
 
-from tests.faults.together.patience import Fault, insist, is_setback
+from tests.faults.together.patience import Fault, insist
 
 
 class Session:
@@ -74,7 +74,7 @@ class Session:
         try:
             self.run(statement)
         except psycopg.Error as error:
-            if error.sqlstate != sqlstate or is_setback(error):
+            if error.sqlstate != sqlstate:
                 raise
             return True
         return False

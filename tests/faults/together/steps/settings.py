@@ -40,7 +40,9 @@ def put_back(session, name):
 
 
 def add_cluster_step(name, value, resting):
-    @step(*[name] * name.startswith("flaredb."), name=name)
+    covers = [name] if name.startswith("flaredb.") else []
+
+    @step(*covers, name=name)
     def change(turn):
         turn.sql.run(f"ALTER SYSTEM SET {name} = {value}")
         yield resting

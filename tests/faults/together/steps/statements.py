@@ -1,5 +1,6 @@
 """Steps for FlareDB's own statements, clauses and functions, and for the statements that steer its services."""
 
+from tests.faults.together.bank import ACCOUNTS
 from tests.faults.together.patience import require, until
 from tests.faults.together.session import Session
 from tests.faults.together.site import ARCHIVE_ROWS
@@ -21,8 +22,10 @@ def create_sample(turn):
 
 @step("ALTER TABLE t SPLIT AT VALUES (…)", "SPLIT INTO n")
 def split_tables(turn):
-    turn.sql.run(f"ALTER TABLE accounts_{turn.database} SPLIT AT VALUES ({turn.rng.randrange(1, 20)})")
-    turn.sql.run(f"ALTER TABLE ledger_{turn.database} SPLIT INTO 2")
+    by_value = f"ALTER TABLE accounts_{turn.database} SPLIT AT VALUES ({turn.rng.randrange(1, ACCOUNTS)})"
+    for split in (by_value, f"ALTER TABLE ledger_{turn.database} SPLIT INTO 2"):
+        # PD may refuse while it changes the region itself.
+        until(split, lambda: not turn.sql.is_refused(split, "55000"))
 
 
 @step("WITH (hash_shards = n)")

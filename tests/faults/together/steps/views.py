@@ -1,6 +1,7 @@
 """Steps that read each view of the schema `flaredb`."""
 
-from tests.faults.together.patience import until
+from tests.faults.together.patience import PATIENCE_SECONDS, until
+from tests.faults.together.services import BACKUP_HOLD_SECONDS
 from tests.faults.together.step import step
 
 # Each view, and what an aggregate over it must come to show. Other steps fill the views that are empty here.
@@ -28,7 +29,8 @@ VIEWS = {
 def read_views(turn):
     for view, condition in VIEWS.items():
         turn.sql.run(f"TABLE flaredb.{view}")
-        until(f"flaredb.{view} shows {condition}", lambda: turn.sql.value(f"SELECT {condition} FROM flaredb.{view}"))
+        query = f"SELECT {condition} FROM flaredb.{view}"
+        until(query, lambda: turn.sql.value(query), PATIENCE_SECONDS + BACKUP_HOLD_SECONDS)
 
 
 @step("view tasks")
