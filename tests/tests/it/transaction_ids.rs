@@ -99,7 +99,8 @@ async fn past_and_imported_snapshots_are_described([slow, fast, reader]: &[Clien
     let imported = rows(reader, "SELECT pg_current_snapshot(); COMMIT").await;
     assert_eq!(rows(fast, "SELECT pg_current_snapshot(); COMMIT").await, imported);
 
-    let timestamp = rows(reader, &format!("SELECT pg_snapshot_xmax('{imported}')")).await;
+    let xmax = rows(reader, &format!("SELECT pg_snapshot_xmax('{imported}')")).await;
+    let timestamp = proto::Timestamp(xmax.parse().expect("an id is a number"));
     rows(reader, &format!("BEGIN AS OF SYSTEM TIME {timestamp}")).await;
     assert_eq!(rows(reader, &format!("{}; COMMIT", visibility_of(&xid))).await, "1|f");
 }
