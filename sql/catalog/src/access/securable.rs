@@ -12,7 +12,7 @@ use crate::{
     name::PG_CATALOG,
     oids,
     role::{
-        DATABASE_OWNER, POSTGRES_OID, READ_ALL_STATS,
+        DATABASE_OWNER, MONITOR, POSTGRES_OID, READ_ALL_STATS,
         acl::{self, Acl, PUBLIC, Privileges},
         protection::{Protection, ProtectionKey, SHARED},
     },
@@ -186,7 +186,12 @@ impl Securable {
                 Some([owner_privileges, (PUBLIC, acl::SELECT)])
             }
             Class::Function if !pg::catalog::builtin::is_public_function(self.oid) => {
-                Some([owner_privileges, (PUBLIC, 0)])
+                let granted = match pg::catalog::builtin::predefined_grantee(self.oid) {
+                    Some("pg_monitor") => (MONITOR, acl::EXECUTE),
+                    Some("pg_read_all_stats") => (READ_ALL_STATS, acl::EXECUTE),
+                    _ => (PUBLIC, 0),
+                };
+                Some([owner_privileges, granted])
             }
             Class::Database if self.oid != oids::DATABASE => Some([(PUBLIC, acl::CONNECT), owner_privileges]),
             _ => None,

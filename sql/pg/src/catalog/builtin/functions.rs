@@ -106,6 +106,13 @@ pub fn is_public_function(oid: u32) -> bool {
     builtin::owned_by_oid(Owned::Function, oid).is_none_or(|row| row.acl.is_none())
 }
 
+/// Returns the predefined role that may execute a built-in function in a new database, although PUBLIC may not.
+pub fn predefined_grantee(oid: u32) -> Option<&'static str> {
+    let items = builtin::owned_by_oid(Owned::Function, oid)?.acl?;
+    let mut grantees = items.iter().copied().filter_map(|item| item.split_once('=')).map(|(grantee, _)| grantee);
+    grantees.find(|grantee| grantee.starts_with("pg_"))
+}
+
 fn convert(row: &ProcRow) -> Function {
     let columns = builtin::proc_row(row.oid % oids::OWN_FUNCTIONS).map(|at| StaticRow::new("pg_proc", at));
     let estimate = columns.map(|columns| columns.value("prorows"));

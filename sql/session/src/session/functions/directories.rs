@@ -4,11 +4,8 @@
 //! add their sizes up, and stop at an error. So each of PostgreSQL's directories is empty. No call reads the disk.
 
 use catalog::{
-    CatalogSnapshot,
-    access::denied,
     error::{SqlError, SqlResult, SqlState},
     oids::{GLOBAL_TABLESPACE, TABLESPACE},
-    role::MONITOR,
 };
 use pg::Value;
 
@@ -34,15 +31,9 @@ const DIRECTORIES: [&str; 18] = [
     "pg_xact",
 ];
 
-/// Checks a call of the function `name`, which lists an empty directory. Fails with 42501 without PostgreSQL's default
-/// privilege for it, with 42704 for an unknown tablespace, and with 0A000 for a path that is not PostgreSQL's.
-pub(super) fn check_listing(catalog: &CatalogSnapshot, name: &str, arguments: &[Value]) -> SqlResult<()> {
-    let is_allowed =
-        if name == "pg_ls_dir" { catalog.is_superuser() } else { catalog.acts_as(catalog.user(), MONITOR) };
-    if !is_allowed {
-        return Err(denied(format!("permission denied for function {name}")));
-    }
-
+/// Checks the arguments of the function `name`, which lists an empty directory. Fails with 42704 for an unknown
+/// tablespace, and with 0A000 for a path that is not PostgreSQL's.
+pub(super) fn check_listing(name: &str, arguments: &[Value]) -> SqlResult<()> {
     let argument = arguments.first();
     match name {
         "pg_ls_dir" => argument.and_then(Value::as_str).map_or(Ok(()), check_path),

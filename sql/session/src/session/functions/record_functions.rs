@@ -152,10 +152,10 @@ impl SessionHost<'_> {
 
     /// Runs one of the functions that list a directory, all of which are empty.
     fn list_directory(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
-        let session = self.session.borrow();
-        super::directories::check_listing(&session.snapshot(), name, arguments)?;
+        super::directories::check_listing(name, arguments)?;
 
         if let ("pg_ls_replslotdir", [Value::Text(slot)]) = (name, arguments) {
+            let session = self.session.borrow();
             let txn = self.statement_guard.block_on(session.gateway.client().begin())??;
             let found = self.statement_guard.block_on(replication::slots::read(&txn, slot))??;
             found.ok_or_else(|| replication::slots::missing(slot))?;
