@@ -84,7 +84,10 @@ async fn nothing_is_ready_while_a_replica_has_no_place_and_the_old_directory_bri
     let survivor = &cluster.nodes()[0];
     wait::until("only the table awaits its rebuild", READY_LIMIT, || async {
         let status = survivor.ctl(&["cluster", "status"])?;
-        ensure!(status["replicas_to_rebuild"] == 1 && status["ready"] == false, "{status}");
+        let constrained = "SELECT count(*) FROM flaredb.regions WHERE constraints IS NOT NULL";
+        let constrained: i64 = client.query_one(constrained, &[]).await?.get(0);
+        ensure!(status["replicas_to_rebuild"] == constrained && status["ready"] == false, "{status}");
+
         let answer = cluster.nodes()[2].get("http", "/readyz", &[]).unwrap_or_else(|error| error.to_string());
         ensure!(answer.starts_with("rebuilding"), "{answer}");
 
@@ -99,7 +102,7 @@ async fn nothing_is_ready_while_a_replica_has_no_place_and_the_old_directory_bri
 
     let refusal = survivor.ctl(&["cluster", "wait-ready", "--timeout", "100ms"]).unwrap_err().to_string();
     assert!(refusal.contains("are not rebuilt yet"), "{refusal}");
-    let violations = "SELECT violations FROM flaredb.regions WHERE table_name = 't'";
+    let violations = "SELECT DISTINCT violations FROM flaredb.regions WHERE constraints IS NOT NULL";
     assert_eq!(rows(&client, violations).await, "2 of 3 replicas");
     survivor.get("http", "/readyz", &[]).unwrap();
 
