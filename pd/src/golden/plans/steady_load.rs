@@ -169,7 +169,7 @@ impl Model {
                 let noise = self.noise(if self.has_measured_costs { 0.15 * percent } else { 20.0 });
                 self.cpu[index] = (0.0, self.cpu[index].0 + noise);
             }
-            self.script.disks.push((index as u64 + 1, [90, self.cpu[index].1 as u64], [false; 3]));
+            self.script.disks.push((index as u64 + 1, [90, self.cpu[index].1 as u64, 0], [false; 3]));
         }
     }
 
@@ -228,7 +228,7 @@ impl Model {
     fn pause(&mut self, seconds: u64) {
         self.script.table_loads.clear();
         self.cpu.fill((0.0, 0.0));
-        for (_, [_, cpu], _) in &mut self.script.disks {
+        for (_, [_, cpu, _], _) in &mut self.script.disks {
             *cpu = 0;
         }
         self.script.report();
