@@ -389,8 +389,10 @@ impl<'t> Printer<'t> {
             };
         }
 
+        // The literal of an interval would be read with the modifier, and not be cast to it.
+        let needs_own_label = self.names.is_stored() && cast.ty == oid::INTERVAL;
         match operand.as_const() {
-            Some(value) if operand.ty == cast.ty && operand.typmod < 0 => {
+            Some(value) if operand.ty == cast.ty && operand.typmod < 0 && !needs_own_label => {
                 self.constant(operand, value, TypeLabel::Never)?
             }
             _ => self.parenthesized_if(!self.names.is_pretty(), |printer| {
