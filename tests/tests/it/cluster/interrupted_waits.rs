@@ -134,7 +134,6 @@ async fn a_commit_that_may_be_stored_is_unknown_and_keeps_its_locks_until_it_is_
         .await;
     node.suffer(Some("stall"));
     assert_eq!(refusal(&writer, "COMMIT").await, "08007");
-    assert_eq!(rows(&writer, "SHOW statement_timeout").await, "0", "the session goes on");
     let locks = "SELECT mode FROM pg_locks WHERE relation = 't'::regclass";
     assert_eq!(rows(&observer, locks).await, "RowExclusiveLock");
 
@@ -146,4 +145,5 @@ async fn a_commit_that_may_be_stored_is_unknown_and_keeps_its_locks_until_it_is_
     })
     .await;
     assert_eq!(rows(&observer, "SELECT k FROM t ORDER BY k").await, "1\n2");
+    assert_eq!(rows(&writer, "SHOW statement_timeout").await, "0", "the session goes on");
 }
