@@ -5,7 +5,7 @@ import socket
 
 import psycopg
 
-from tests.faults.together.patience import PATIENCE_SECONDS, insist, require, until
+from tests.faults.together.patience import exit_status, insist, require, until
 from tests.harness.encryption import EncryptedFlareDB
 from tests.harness.servers import DurableFlareDB
 
@@ -64,7 +64,7 @@ class Cluster(EncryptedFlareDB, DurableFlareDB):
         for n in nodes:
             self.processes[n].terminate()
         for n in nodes:
-            status = self.processes[n].wait(PATIENCE_SECONDS)
+            status = exit_status(f"node {n + 1}", self.processes[n])
             require(status == 0, f"node {n + 1} ended with {status} after SIGTERM")
 
     def wait_for_node(self, n):

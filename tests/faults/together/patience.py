@@ -4,6 +4,8 @@ On an overloaded machine leases run out, sessions end and PD gives up operators.
 tried again. Only a wrong answer, an error that no client is told to retry, or a long time without progress is a fault.
 """
 
+import contextlib
+import os
 import queue
 import threading
 import time
@@ -16,6 +18,8 @@ PATIENCE_SECONDS = 120
 # A step may wait for several things in turn. This bounds a call that never returns.
 HANG_SECONDS = 8 * PATIENCE_SECONDS
 POLL_SECONDS = 1
+# Above this load average for each core, deadlines stretch in proportion.
+BEARABLE_LOAD = 8
 # Lost connections, conflicts, nodes that stop or start, objects in use, and snapshots older than the short retention.
 PASSING_STATES = ("08", "40", "57P01", "57P03", "55006", "72000")
 
@@ -26,6 +30,21 @@ class Fault(Exception):
 
 class Setback(Exception):
     """Something has failed that may succeed when it is repeated."""
+
+
+class Deadline:
+    """A span of time that passes more slowly while the machine is starved. It must be asked every few seconds."""
+
+    def __init__(self, seconds):
+        self.seconds_left = seconds
+        self.asked_at = time.monotonic()
+
+    def has_passed(self):
+        overload = os.getloadavg()[0] / (BEARABLE_LOAD * os.cpu_count())
+        now = time.monotonic()
+        self.seconds_left -= (now - self.asked_at) / max(1, overload)
+        self.asked_at = now
+        return self.seconds_left <= 0
 
 
 def is_setback(error):
@@ -49,7 +68,7 @@ def require(is_true, otherwise):
 
 def until(what, condition, seconds=PATIENCE_SECONDS):
     """Polls `condition` through setbacks until it returns a true value, and returns that."""
-    end = time.monotonic() + seconds
+    deadline = Deadline(seconds)
     while True:
         last_error = ""
         try:
@@ -60,13 +79,19 @@ def until(what, condition, seconds=PATIENCE_SECONDS):
                 raise
             last_error = f"; the last try: {describe(error)}"
 
-        require(time.monotonic() < end, f"not within {seconds} s: {what}{last_error}")
+        require(not deadline.has_passed(), f"not within {seconds} s: {what}{last_error}")
         time.sleep(POLL_SECONDS)
 
 
 def insist(what, action):
     """Repeats `action` through setbacks, and returns its result."""
     return until(what, lambda: [action()])[0]
+
+
+def exit_status(what, process):
+    """Waits for the end of a process."""
+    until(f"{what} ends", lambda: process.poll() is not None)
+    return process.returncode
 
 
 def in_parallel(actions, seconds=HANG_SECONDS):
@@ -82,14 +107,14 @@ def in_parallel(actions, seconds=HANG_SECONDS):
     for name, action in actions.items():
         threading.Thread(target=perform, args=(name, action), daemon=True).start()
 
-    end = time.monotonic() + seconds
+    deadline = Deadline(seconds)
     results = {}
     errors = dict.fromkeys(actions, f"no answer for {seconds} s")
-    for _ in actions:
-        try:
-            name, results[name], errors[name] = outcomes.get(timeout=max(0, end - time.monotonic()))
-        except queue.Empty:
-            break
+    while len(results) < len(actions) and not deadline.has_passed():
+        with contextlib.suppress(queue.Empty):
+            name, result, error = outcomes.get(timeout=POLL_SECONDS)
+            results[name] = result
+            errors[name] = error
 
     failures = [f"{name}: {error}" for name, error in errors.items() if error]
     require(not failures, "\n".join(failures))

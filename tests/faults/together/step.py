@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 
 from tests.faults.together.cluster import Cluster
-from tests.faults.together.patience import PATIENCE_SECONDS, Fault, describe, in_parallel, is_setback, require
+from tests.faults.together.patience import PATIENCE_SECONDS, Deadline, Fault, describe, in_parallel, is_setback, require
 from tests.faults.together.program import Program
 from tests.faults.together.session import Session
 from tests.faults.together.site import Site
@@ -59,7 +59,7 @@ def step(*covers, name=None, since=0):
 
 def stages(chosen, turn):
     """Yields wherever the services are to be probed, and begins again after a setback."""
-    give_up_at = None
+    deadline = None
     tries = 0
     while True:
         try:
@@ -72,8 +72,8 @@ def stages(chosen, turn):
                 raise
 
             tries += 1
-            give_up_at = give_up_at or time.monotonic() + PATIENCE_SECONDS
-            if tries >= LEAST_TRIES and time.monotonic() > give_up_at:
+            deadline = deadline or Deadline(PATIENCE_SECONDS)
+            if deadline.has_passed() and tries >= LEAST_TRIES:
                 raise Fault(f"{tries} tries have failed, the last with: {describe(error)}") from None
             print(f"         again after: {describe(error)[:300]}", flush=True)
             time.sleep(RETRY_PAUSE_SECONDS)

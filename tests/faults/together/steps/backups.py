@@ -3,7 +3,7 @@
 import secrets
 import shutil
 
-from tests.faults.together.patience import PATIENCE_SECONDS, insist, require
+from tests.faults.together.patience import exit_status, insist, require
 from tests.faults.together.services import wait_for_expiry, wait_for_tick
 from tests.faults.together.session import Session
 from tests.faults.together.step import step
@@ -86,7 +86,7 @@ def promote_standby(turn):
     marks = site.marks()
     site.wait_for_change_log()
     insist("the promotion", lambda: site.standby.call("promote", *site.from_place()))
-    status = site.follower.wait(PATIENCE_SECONDS)
+    status = exit_status("restore --follow", site.follower)
     require(status == 0, f"restore --follow ended with {status} after the promotion")
 
     site.check_banks(site.standby, marks)

@@ -5,7 +5,7 @@ import shutil
 import signal
 import time
 
-from tests.faults.together.patience import insist, require, until
+from tests.faults.together.patience import exit_status, insist, require, until
 from tests.faults.together.step import step
 
 # Longer than a catalog lease and an election.
@@ -144,8 +144,8 @@ def add_and_remove_node(turn):
 
     insist("the drain ends", lambda: source.call("ctl store up", drained))
     insist("the fourth store is removed", lambda: source.call("ctl store remove", store))
-    until("the removed node exits", lambda: source.processes[n].poll() is not None)
-    require(source.processes[n].returncode == 1, f"the removed node ended with {source.processes[n].returncode}")
+    status = exit_status("the removed node", source.processes[n])
+    require(status == 1, f"the removed node ended with {status}")
 
     shutil.rmtree(source.data_dir(n))
     for of_nodes in (source.processes, source.grpc, source.sql, source.http):

@@ -6,7 +6,7 @@ import pathlib
 import tempfile
 
 from tests.faults.together.cluster import PASSWORD
-from tests.faults.together.patience import PATIENCE_SECONDS, require, until
+from tests.faults.together.patience import PATIENCE_SECONDS, exit_status, require, until
 from tests.faults.together.session import Session
 from tests.faults.together.step import step
 from tests.faults.together.tunnel import tunnel
@@ -95,5 +95,5 @@ def run_demo(turn):
         until("the demo says how to connect", lambda: "psql" in output.read_text())
     finally:
         demo.terminate()
-    status = demo.wait(PATIENCE_SECONDS)
+    status = exit_status("the demo", demo)
     require(status == 0, f"the demo ended with {status}")
