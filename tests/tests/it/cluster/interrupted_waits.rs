@@ -118,7 +118,7 @@ async fn without_a_quorum_each_statement_ends_at_its_interrupt_and_stores_nothin
 }
 
 #[tokio::test]
-async fn a_commit_that_may_be_stored_is_unknown_and_keeps_its_locks_until_it_is_settled() {
+async fn a_commit_that_may_be_stored_is_unknown_and_is_settled_in_the_background() {
     let cluster = Cluster::launch_with(1, &[], true);
     cluster.wait_ready().await;
     let node = &cluster.nodes()[0];
@@ -134,10 +134,9 @@ async fn a_commit_that_may_be_stored_is_unknown_and_keeps_its_locks_until_it_is_
         .await;
     node.suffer(Some("stall"));
     assert_eq!(refusal(&writer, "COMMIT").await, "08007");
-    let locks = "SELECT mode FROM pg_locks WHERE relation = 't'::regclass";
-    assert_eq!(rows(&observer, locks).await, "RowExclusiveLock");
 
     node.suffer(None);
+    let locks = "SELECT mode FROM pg_locks WHERE relation = 't'::regclass";
     wait::until("the locks are free", READY_LIMIT, || async {
         ensure!(rows(&observer, locks).await.is_empty());
         ensure!(rows(&observer, "SELECT pg_try_advisory_xact_lock(7)").await == "t");
