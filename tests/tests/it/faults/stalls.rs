@@ -9,9 +9,7 @@ use tests::{
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// Adds a row of 0.4 MB.
-const LARGE_INSERT: &str =
-    "INSERT INTO large (body) SELECT string_agg(md5(n::text), '') FROM generate_series(1, 12500) n";
+const LARGE_ROW_BYTES: usize = 400_000;
 
 fn metric(node: &Node, name: &str) -> Result<f64> {
     let metrics = node.get("http", "/metrics", &[])?;
@@ -28,7 +26,7 @@ async fn timestamps_leases_and_small_writes_go_on_while_no_flush_ends() {
     // Memtables follow the size of regions, so a few rows fill many of them.
     rows(&client, "ALTER SYSTEM SET flaredb.split_size = '1MB'").await;
     let schema = "CREATE TABLE small (id int PRIMARY KEY, n int); INSERT INTO small VALUES (1, 0), (2, 0);
-        CREATE TABLE large (id serial PRIMARY KEY, body text)";
+        CREATE TABLE large (id serial PRIMARY KEY, body bytea)";
     rows(&client, schema).await;
 
     let open = cluster.nodes()[1].connect().await.unwrap();
@@ -37,9 +35,12 @@ async fn timestamps_leases_and_small_writes_go_on_while_no_flush_ends() {
         node.suffer(Some("slow-writes 3600000 *.sst"));
     }
 
+    let noise = std::iter::successors(Some(1u32), |n| Some(n.wrapping_mul(1_664_525).wrapping_add(1)));
+    let body: Vec<u8> = noise.take(LARGE_ROW_BYTES).map(|n| n.to_be_bytes()[0]).collect();
+
     // By default RocksDB would stop at two memtables. The debt begins at eight.
     wait::until("the large writer is slowed", LIMIT, || async {
-        rows(&client, LARGE_INSERT).await;
+        client.execute("INSERT INTO large (body) VALUES ($1)", &[&body]).await.expect("it is only delayed");
         rows(&client, "UPDATE small SET n = n + 1 WHERE id = 1").await;
         let delays = cluster.nodes().iter().map(|node| metric(node, "flaredb_write_delay_milliseconds_total"));
         ensure!(metric(node, "flaredb_store_flush_debt")? > 0.0 && delays.sum::<Result<f64>>()? > 0.0);
