@@ -53,6 +53,10 @@ struct StepGuard<'a>(&'a SharedTask);
 impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
         *self.0.step.lock() = None;
+        // A step that panics leaves the flag set, and a restarted task would never take a step.
+        if std::thread::panicking() {
+            self.0.is_polled.store(false, SeqCst);
+        }
     }
 }
 
@@ -103,5 +107,24 @@ impl SharedTask {
         if self.is_woken.load(SeqCst) {
             self.runtime_task.wake();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic::AssertUnwindSafe;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_task_runs_again_after_a_step_has_panicked() {
+        let task = Arc::<SharedTask>::default();
+        let faulty_run = AssertUnwindSafe(task.run(|_, _| panic!("a fault"))).catch_unwind();
+        assert!(faulty_run.now_or_never().expect("the step is taken").is_err());
+
+        let next_run = task.run(|_, _| Err(io::Error::other("closed")));
+        assert_eq!(next_run.now_or_never().expect("the step is taken").to_string(), "closed");
     }
 }
