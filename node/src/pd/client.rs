@@ -515,7 +515,8 @@ impl PdClient {
         }
     }
 
-    /// Fetches timestamps in batches until no caller is waiting.
+    /// Fetches timestamps in batches until no caller is waiting. A short statement may start this task, so it does not
+    /// register with the supervisor. A panic fails only its batch.
     async fn fetch_timestamps(self) {
         loop {
             let waiters = {
@@ -529,7 +530,12 @@ impl PdClient {
                 queue.waiting.drain(..count).collect::<Vec<_>>()
             };
 
-            let answer = self.request_timestamps(waiters.len() as u32).await;
+            let request = self.request_timestamps(waiters.len() as u32);
+            let supervisor = self.inner.drivers.spawn.supervisor();
+            let answer = match kv::supervisor::contain_panic(supervisor, "timestamp requests", request).await {
+                Ok(answer) => answer,
+                Err(reason) => Err(PdError::Unavailable(format!("internal error: {reason}"))),
+            };
             for (waiter, position) in waiters.into_iter().zip(1..) {
                 // If a caller has stopped waiting, its timestamp simply stays unused.
                 let _ = waiter.send(answer.clone().map(|before| Timestamp(before + position)));
@@ -625,8 +631,7 @@ impl kv::Pd for PdClient {
         };
 
         if starts_request {
-            let client = self.clone();
-            self.inner.drivers.spawn.spawn_restartable("timestamp requests", move || client.clone().fetch_timestamps());
+            self.inner.drivers.spawn.spawn(Box::pin(self.clone().fetch_timestamps()));
         }
 
         let mark = PathMark::now();

@@ -141,7 +141,6 @@ async fn fail_running_tasks(cluster: &Cluster, monitor: &Client) -> Vec<String> 
         let failures = format!("SELECT max(failures) >= 2 FROM flaredb.tasks WHERE name = '{task}'");
         wait::until(task, READY_LIMIT, || async {
             cluster.nodes().iter().for_each(|node| plant_panic(node, task));
-            // This query fails too if its request for a timestamp is lost in a panic.
             ensure!(monitor.query_one(&failures, &[]).await?.get::<_, bool>(0), "it has not failed twice");
             Ok(())
         })
