@@ -24,6 +24,7 @@ FAULTS = (
     ("copies --runs 2 --seed {seed}", 80),
     ("damage --runs 5 --seed {seed}", 80),
     ("large-writes --seconds 45 --restores 1 --seed {seed}", 150),
+    ("outbox --runs 2", 60),
     ("point-in-time --seconds 40 --restores 3 --seed {seed}", 110),
     ("reports --seconds 45 --seed {seed}", 100),
     ("standby --rounds 2 --seed {seed}", 70),
@@ -34,7 +35,7 @@ FAULTS = (
 LEFT_OUT = {
     "each run is the same": (
         *("clocks", "crash", "cut-off", "encryption", "failed-sync", "keepalive", "large-values", "links"),
-        *("memory", "repair", "runbook", "session-burst", "upgrade"),
+        *("memory", "repair", "runbook", "session-burst", "slow-flush", "upgrade"),
     ),
     "it judges the growth of memory over an hour": ("soak",),
 }
