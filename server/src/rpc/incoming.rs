@@ -16,6 +16,7 @@ use std::{
 };
 
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
+use kv::{Spawn, supervisor::contain_panic};
 use node::Node;
 use platform::{
     clock::Tasks,
@@ -178,11 +179,11 @@ pub fn admitted(
         let sql_listener = sql_listener.clone();
         let tasks = tasks.clone();
         async move {
-            let identified = permit
-                .unless_evicted(async {
-                    timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, &protection, &node)).await?
-                })
-                .await;
+            let handshake = permit.unless_evicted(async {
+                timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, &protection, &node)).await?
+            });
+            // The port's task is vital, and a stranger's bytes must not end the process.
+            let identified = contain_panic(tasks.supervisor(), "gRPC handshakes", handshake).await.ok()?;
             let Handshake { socket, subject, protocol, owes_secret } = identified
                 .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
                 .ok()?;
