@@ -82,6 +82,9 @@ impl ReorderNotice {
     }
 }
 
+/// The id of a removed store, and the boot id of its last process. A replaced store may return, and be removed again.
+type RemovedStore = (u64, u64);
+
 #[derive(Default)]
 struct ConflictTrackerState {
     /// The reads of open transactions, by start timestamp.
@@ -94,9 +97,9 @@ struct ConflictTrackerState {
     /// Whether the node has restarted, and has not fetched a timestamp from PD since. The restart has lost the record
     /// of earlier reads. Until PD's time is known, any of those reads must be assumed to be recent.
     has_lost_reads_in_restart: bool,
-    /// How many stores are known to have been removed from the cluster. When this grows, `max_forgotten_read_ts` is
+    /// The stores that are known to have been removed from the cluster. When this changes, `max_forgotten_read_ts` is
     /// raised, because the reads that their nodes had tracked are lost.
-    removed_store_count: usize,
+    removed_stores: Vec<RemovedStore>,
     /// The keys of latest-version reads, which have no timestamp. A background task fetches timestamps from PD to place
     /// them in the serial order. The first set waits for the request in flight, and the second for the next request.
     /// `None` if the task is not running.
@@ -333,17 +336,17 @@ impl ConflictTracker {
         }
     }
 
-    /// Returns whether the tracker already knows that at least `stores` stores were removed from the cluster. See
+    /// Returns whether the tracker already knows that just these `stores` are removed from the cluster. See
     /// [`Self::note_removed_stores`].
-    pub(in crate::client) fn knows_removed_store_count(&self, stores: usize) -> bool {
-        self.state.lock().removed_store_count >= stores
+    pub(in crate::client) fn knows_removed_stores(&self, stores: &[RemovedStore]) -> bool {
+        self.state.lock().removed_stores.as_slice() == stores
     }
 
-    /// Records that `stores` stores in total had been removed from the cluster by the timestamp `issued`. The
+    /// Records that `stores` had been removed from the cluster by the timestamp `issued`. The
     /// serializable reads of their nodes count as unknown (see `mark_reads_unknown`).
-    pub(in crate::client) fn note_removed_stores(&self, stores: usize, issued: Timestamp) {
+    pub(in crate::client) fn note_removed_stores(&self, stores: Vec<RemovedStore>, issued: Timestamp) {
         self.mark_reads_unknown(issued);
-        self.state.lock().removed_store_count = stores;
+        self.state.lock().removed_stores = stores;
     }
 }
 
@@ -368,6 +371,16 @@ mod tests {
             (tracker.handle_reorder_request(notice(20, 300)), tracker.handle_reorder_request(notice(190, 300))),
             (false, true)
         );
+    }
+
+    #[test]
+    fn a_removal_is_noticed_although_another_store_has_returned() {
+        let tracker = ConflictTracker::default();
+        assert!(tracker.knows_removed_stores(&[]));
+        tracker.note_removed_stores(vec![(3, 1)], Timestamp(10));
+        assert!(tracker.knows_removed_stores(&[(3, 1)]) && !tracker.has_all_reads_since(Timestamp(10)));
+        assert!(!tracker.knows_removed_stores(&[(4, 1)]));
+        assert!(!tracker.knows_removed_stores(&[(3, 2)]), "it has run again meanwhile");
     }
 
     #[test]

@@ -97,8 +97,9 @@ impl Client {
     async fn member_stores(&self) -> Result<Vec<StoreId>, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let (removed, members): (Vec<_>, Vec<_>) = stores.partition(|store| store.state() == StoreState::Removed);
-        if !self.inner.serializable_conflicts.knows_removed_store_count(removed.len()) {
-            self.inner.serializable_conflicts.note_removed_stores(removed.len(), self.timestamp().await?);
+        let removed = Vec::from_iter(removed.iter().map(|store| (store.id, store.boot_id)));
+        if !self.inner.serializable_conflicts.knows_removed_stores(&removed) {
+            self.inner.serializable_conflicts.note_removed_stores(removed, self.timestamp().await?);
         }
         Ok(members.iter().map(|store| StoreId(store.id)).collect())
     }
