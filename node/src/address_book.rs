@@ -18,6 +18,11 @@ impl AddressBook {
         self.stores.read().get(&store).map(|s| s.address.clone()).filter(|a| !a.is_empty())
     }
 
+    /// Returns whether a store that was not removed from the cluster has this address.
+    pub fn has_member_at(&self, address: &str) -> bool {
+        self.stores.read().values().any(|store| store.address == address && store.state() != wire::StoreState::Removed)
+    }
+
     /// The UUID of a store's data directory.
     pub fn uuid(&self, store: StoreId) -> Option<Bytes> {
         self.stores.read().get(&store).map(|s| s.uuid.clone())
@@ -39,8 +44,9 @@ impl AddressBook {
                 continue;
             }
 
-            // Ignore the store's state, which changes far more often than its address.
-            let store = wire::Store { state: 0, ..store.clone() };
+            // Ignore the other states, which change far more often than the address.
+            let state = if store.state() == wire::StoreState::Removed { store.state } else { 0 };
+            let store = wire::Store { state, ..store.clone() };
             has_changed |= stores.insert(id, store.clone()).as_ref() != Some(&store);
         }
         has_changed
@@ -101,5 +107,23 @@ mod tests {
 
         assert!(book.update(&[store("", 3)]), "another directory took the address over");
         assert_eq!(book.address(StoreId(2)), None);
+    }
+
+    #[test]
+    fn the_address_of_a_removed_store_is_that_of_no_member() {
+        let store = |state: wire::StoreState| wire::Store {
+            id: 2,
+            address: "n2:1".into(),
+            state: state as i32,
+            ..wire::Store::default()
+        };
+        let book = AddressBook::default();
+
+        book.update(&[store(wire::StoreState::Up)]);
+        assert!(!book.update(&[store(wire::StoreState::Down)]));
+        assert!(book.has_member_at("n2:1") && !book.has_member_at("n3:1"));
+
+        assert!(book.update(&[store(wire::StoreState::Removed)]));
+        assert!(!book.has_member_at("n2:1"));
     }
 }

@@ -275,8 +275,7 @@ impl Admission {
     /// Probes `address`. With `incarnation`, it asks the node there to admit that process.
     async fn probe(&self, address: &str, incarnation: Option<Incarnation>) -> Result<ProbeResponse, CallError> {
         // A process that PD has never answered may be left over from a cluster that was given up.
-        let is_at_address = |store: StoreId| self.book.address(store).as_deref() == Some(address);
-        let calls_member = self.membership.is_confirmed() && self.book.stores().into_iter().any(is_at_address);
+        let calls_member = self.membership.is_confirmed() && self.book.has_member_at(address);
         let member_address = if calls_member { address.to_owned() } else { String::new() };
 
         let request = ProbeRequest { incarnation, member_address, ..self.membership.question() };

@@ -251,8 +251,9 @@ impl FoundingState {
         let caller = &request.address;
         Some(format!(
             "{me} is a member of the running cluster {cluster_id:x}, but has lost its data directory, and must not found \
-             another cluster. Start it with its old directory, or with an empty one and --join {caller}. To begin anew, \
-             stop {caller} and the other nodes of that cluster first"
+             another cluster. Start it with its old directory, or with an empty one and --join {caller}. To run another \
+             cluster here, first remove the store at this address from that one with `flaredb ctl store remove`, or stop \
+             {caller} and its other nodes"
         ))
     }
 
