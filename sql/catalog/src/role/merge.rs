@@ -32,7 +32,9 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
     let has_grantees =
         merged.namespace_grants.iter().all(|grant| grant.role == 0 || merged.by_oid(grant.role).is_some());
     let is_consistent = merged.edited_keys().all(|key| is_consistent(key, base, theirs, &merged));
-    (is_consistent && has_grantees).then_some(merged)
+    // Without passwords a node may admit everybody, which one of the sides must have been allowed to bring about.
+    let loses_last_password = ours.has_passwords() && theirs.has_passwords() && !merged.has_passwords();
+    (is_consistent && has_grantees && !loses_last_password).then_some(merged)
 }
 
 /// Returns true if the merged record with this key leaves role names unique, names only roles that exist, closes no
@@ -123,5 +125,21 @@ mod tests {
         assert!(merge(&base, &dropped, &grant).is_none(), "a dropped role with a new member");
         assert!(merge(&base, &rename, &dropped).is_none(), "a change of a dropped role");
         assert!(merge(&base, &rename, &edited(&|roles| roles.put(role(2, "c")))).is_none(), "one name twice");
+    }
+
+    #[test]
+    fn two_changes_do_not_remove_the_last_password_between_them() {
+        let mut base = Roles::default();
+        base.put(Role { verifier: Some("secret".to_owned()), ..role(1, "a") });
+        base.put(Role { verifier: Some("secret".to_owned()), ..role(2, "b") });
+        let edited = |role: Role| {
+            let mut roles = base.clone();
+            roles.put(role);
+            roles
+        };
+
+        let ours = edited(role(1, "a"));
+        assert!(merge(&base, &ours, &edited(role(3, "c"))).is_some());
+        assert!(merge(&base, &ours, &edited(role(2, "b"))).is_none());
     }
 }

@@ -136,6 +136,7 @@ pub async fn run(
         if before.has_ended_trust() || roles.has_ended_trust() {
             roles.end_trust();
         }
+        check_may_open_node(&catalog, &roles, gateway.trust())?;
         notices.extend(check_superuser_can_login(&catalog, &roles, gateway.trust())?);
         store_roles(pending, roles);
     }
@@ -221,6 +222,21 @@ fn grant_on_namespaces(
         }
     }
     Ok(if grants { "GRANT" } else { "REVOKE" })
+}
+
+/// Returns whether a change of roles takes the last password of a single node away, which then admits everybody.
+fn opens_single_node(before: &Roles, now: &Roles, trust: Trust) -> bool {
+    trust == Trust::NodeUser && before.has_passwords() && !now.has_passwords()
+}
+
+/// Fails with 42501 if a role that is no superuser opens a single node. It could then log in as one.
+fn check_may_open_node(catalog: &CatalogSnapshot, now: &Roles, trust: Trust) -> SqlResult<()> {
+    if catalog.is_superuser() || !opens_single_node(catalog.roles(), now, trust) {
+        return Ok(());
+    }
+    Err(denied("permission denied to remove the last password")
+        .with_detail("Every client could then log in as a superuser.")
+        .with_hint("Give a password to a superuser first, for example to postgres."))
 }
 
 /// Fails with 55000 if a change of roles leaves no superuser able to log in. Returns a notice when the cluster's first
@@ -365,6 +381,10 @@ fn set_session_default(
 /// Returns a notice if the change turns password authentication on or off.
 fn password_auth_change_notice(before: &Roles, now: &Roles, trust: Trust) -> Option<SqlError> {
     match (before.has_ended_trust(), now.has_ended_trust()) {
+        _ if opens_single_node(before, now, trust) => {
+            let message = "no role has a password any more: this node lets every client in";
+            Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message))
+        }
         (false, false) if !before.has_passwords() && now.has_passwords() => {
             let message = if trust == Trust::Everybody {
                 "this node asks for no password until a superuser has one"

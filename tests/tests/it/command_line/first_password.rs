@@ -64,6 +64,24 @@ async fn a_single_node_protects_the_role_and_still_admits_its_own_user() {
 }
 
 #[tokio::test]
+async fn only_a_superuser_opens_a_single_node_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Process::start(dir.path(), START).await;
+    let admin = node.connect().await.unwrap();
+    rows(&admin, CREATE_APP).await;
+
+    let app = connect(&format!("postgresql://app:pencil@{}/postgres", node.address("sql"))).await.unwrap();
+    for sql in ["ALTER ROLE app PASSWORD NULL", "ALTER ROLE app PASSWORD ''"] {
+        assert_eq!(refusal(&app, sql).await, "42501");
+    }
+    rows(&app, "ALTER ROLE app PASSWORD 'pen'").await;
+    assert!(!admits(&node, "app").await && admits(&node, "app:pen").await);
+
+    rows(&admin, "ALTER ROLE app PASSWORD NULL").await;
+    assert!(admits(&node, "app").await);
+}
+
+#[tokio::test]
 async fn until_an_upgrade_is_finalized_a_superuser_needs_the_first_password() {
     let dir = tempfile::tempdir().unwrap();
     let node = Process::start(dir.path(), &format!("{START} --insecure --cluster-versions=8-8")).await;
