@@ -14,7 +14,7 @@ use tokio_postgres::{Client, NoTls};
 const END_LIMIT: Duration = Duration::from_secs(8);
 
 /// What a session runs while the cluster works, and then without a quorum. `#` stands for the number of the session.
-const STATEMENTS: [(&str, &str); 14] = [
+const STATEMENTS: [(&str, &str); 15] = [
     ("", "INSERT INTO t VALUES (#)"),
     ("", "INSERT INTO t SELECT #"),
     ("", "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO t VALUES (#); COMMIT"),
@@ -23,6 +23,7 @@ const STATEMENTS: [(&str, &str); 14] = [
     ("BEGIN; INSERT INTO t VALUES (#); SELECT pg_current_xact_id()", "COMMIT"),
     ("BEGIN; INSERT INTO t VALUES (#); CREATE TABLE new_# ()", "COMMIT"),
     ("BEGIN; INSERT INTO t VALUES (#)", "PREPARE TRANSACTION 'p#'"),
+    ("BEGIN; INSERT INTO t VALUES (#); SELECT k FROM locked FOR SHARE", "PREPARE TRANSACTION 'p#'"),
     ("", "INSERT INTO t SELECT # FROM pg_advisory_xact_lock(#)"),
     ("", "BEGIN; LOCK other; INSERT INTO t VALUES (#); COMMIT"),
     ("", "CREATE TABLE new_# (); INSERT INTO t VALUES (#)"),
@@ -89,6 +90,7 @@ async fn without_a_quorum_each_statement_ends_at_its_interrupt_and_stores_nothin
     let node = &cluster.nodes()[0];
     let admin = node.connect().await.unwrap();
     rows(&admin, "CREATE TABLE t (k int PRIMARY KEY); CREATE TABLE other (k int)").await;
+    rows(&admin, "CREATE TABLE locked (k int PRIMARY KEY); INSERT INTO locked VALUES (1)").await;
 
     let mut waiters = Vec::new();
     for interrupt in [Interrupt::StatementTimeout, Interrupt::TransactionTimeout, Interrupt::Cancel] {

@@ -18,7 +18,11 @@ use kv::Txn;
 use proto::settings::Setting;
 use table::write::recorder::ChangeRecorder;
 
-use super::{OpenTransaction, commit_wait::CommitWait, in_implicit_block};
+use super::{
+    OpenTransaction,
+    commit_wait::{CommitWait, is_interruption},
+    in_implicit_block,
+};
 use crate::session::{
     Session, TransactionAccess, TransactionStatus,
     functions::{origins::record_origin_progress_in_txn, xid},
@@ -88,6 +92,12 @@ impl Session {
 
         // After a successful PREPARE the session is idle, and this rolls nothing back.
         self.portals.close_unheld();
+        if outcome.as_ref().is_err_and(is_interruption) {
+            // The client waits no longer, and `transaction_timeout` would not end a second wait.
+            self.rollback();
+            return outcome;
+        }
+
         let commit = false;
         let chain = false;
         self.end_transaction(commit, chain).await?;
