@@ -184,7 +184,8 @@ impl TransactionAccess<'_> {
         if self.transaction.tables.place() > 0 {
             self.transaction.tables.defer_releases(ended.clone().boxed());
         }
-        if self.backend.advisory.place() > 0 {
+        // A lock of the session guards the transaction too, and its client releases it after the error.
+        if self.backend.advisory.holds_any() {
             self.backend.advisory.defer_releases(ended.clone().boxed());
         }
         self.gateway.config().spawn.spawn(ended.boxed());
