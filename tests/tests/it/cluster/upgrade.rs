@@ -144,7 +144,7 @@ async fn unaccent_waits_for_the_cluster_version_of_its_rules() {
 async fn a_row_with_named_fields_waits_for_its_cluster_version() {
     let mut cluster = Cluster::launch_with(1, &[&build_flag(OLDEST, OLDEST)], false);
     cluster.wait_ready().await;
-    let setup = "CREATE TABLE c (id int); INSERT INTO c VALUES (7);
+    let setup = "CREATE TABLE t (k serial PRIMARY KEY, v int); CREATE TABLE c (id int); INSERT INTO c VALUES (7);
                  CREATE VIEW v AS SELECT row_to_json(x)::text FROM (c JOIN c d ON c.id = d.id) x";
     rows(&cluster.nodes()[0].connect().await.unwrap(), setup).await;
 
