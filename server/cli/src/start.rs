@@ -84,11 +84,7 @@ async fn run_node(settings: NodeSettings, audit_log: AuditWriter) -> anyhow::Res
         std::future::pending().await
     };
     let reason = tokio::select! {
-        failure = serve => {
-            // The tasks now end with the runtime, which is no failure of theirs.
-            server.tasks.standing().stop();
-            return failure;
-        }
+        failure = serve => return failure,
         () = signals.asked() => None,
         reason = hangups.on_each(|| hangup::reopen_files(&server, &audit_log)) => reason,
         reason = server.node.must_end() => Some(reason),
