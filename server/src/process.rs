@@ -418,6 +418,9 @@ impl Server {
         tracing::info!(address, "draining: sessions end, leaderships move");
         self.tasks.standing().stop();
         self.sql_listener.drain(SESSION_GRACE).await;
+        if let Some(gateway) = self.sql_listener.gateway() {
+            gateway.retire_as_issuer().await;
+        }
         self.node.drain(LEADER_GRACE).await;
         self.stop();
         self.tasks.end_bulk().await;

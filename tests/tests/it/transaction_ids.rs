@@ -120,6 +120,15 @@ async fn a_restart_fails_only_the_older_snapshots(cluster: &mut Cluster, [slow, 
     assert_eq!(rows(reader, &format!("SELECT pg_snapshot_xmin(pg_current_snapshot()) > '{lost_xid}'")).await, "t");
 }
 
+async fn a_planned_stop_fails_no_later_snapshot(cluster: &mut Cluster, [_, fast, reader]: &[Client; 3]) {
+    let xid = rows(fast, APPEND).await;
+    assert!(cluster.terminate(1).success());
+
+    // The second statement of a block is not repeated after an error.
+    rows(reader, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM outbox").await;
+    assert_eq!(rows(reader, &format!("{}; COMMIT", visibility_of(&xid))).await, "3|t");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_of_ids_agrees_with_the_rows_through_three_nodes() {
     let mut cluster = Cluster::start_ready(3).await;
@@ -133,4 +142,5 @@ async fn a_snapshot_of_ids_agrees_with_the_rows_through_three_nodes() {
     }
     past_and_imported_snapshots_are_described(&sessions).await;
     a_restart_fails_only_the_older_snapshots(&mut cluster, &sessions).await;
+    a_planned_stop_fails_no_later_snapshot(&mut cluster, &sessions).await;
 }

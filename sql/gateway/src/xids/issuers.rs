@@ -2,13 +2,16 @@
 //!
 //! A gateway adds itself after it has seen its lease valid. A removal begins its transaction before it asks PD who has
 //! a lease. So of a removal and a gateway's return, either the removal commits first or it fails with a conflict.
+//!
+//! A gateway that stops in order removes itself, so that no snapshot waits for its lease to end.
 
-use std::{collections::BTreeSet, sync::Weak, time::Duration};
+use std::{collections::BTreeSet, pin::pin, sync::Weak, time::Duration};
 
 use catalog::{
     error::SqlResult,
     store::xid_issuers::{self, Issuer},
 };
+use futures::future::{BoxFuture, Either, select};
 use kv::CommitOptions;
 
 use crate::{Gateway, config::GatewayConfig};
@@ -19,6 +22,12 @@ const ADD_ATTEMPTS: usize = 10;
 const SWEEP_PAUSE: Duration = Duration::from_secs(60);
 /// That pause after a failure, and while an earlier process of this node is listed, whose lease ends soon.
 const SHORT_SWEEP_PAUSE: Duration = Duration::from_millis(200);
+/// How long a gateway that stops tries to remove itself.
+const RETIREMENT_PATIENCE: Duration = Duration::from_secs(1);
+/// The pause before it checks again whether its transactions have ended.
+const RETIREMENT_PAUSE: Duration = Duration::from_millis(10);
+/// How long it goes on after the removal, for the statements whose snapshots still list it.
+const LAST_REPORTS_WAIT: Duration = Duration::from_millis(250);
 /// The id that stands for all the gateways that a new PD does not know yet.
 const UNKNOWN_GATEWAYS: u64 = 0;
 
@@ -48,10 +57,9 @@ impl Gateway {
     }
 
     /// Makes sure that this gateway is listed as an issuer. Returns the number of its expired leases: it stays listed
-    /// for as long as that number does not change.
-    pub(super) async fn register_as_issuer(&self) -> SqlResult<u64> {
+    /// for as long as that number does not change, and it does not retire.
+    pub(super) async fn register_as_issuer(&self, registered_at_lapse: &mut Option<u64>) -> SqlResult<u64> {
         let catalog = self.leased_catalog()?;
-        let mut registered_at_lapse = self.backends().xids.registered_at_lapse.lock().await;
         let lapses = catalog.lapses();
         // A standby writes nothing, so its ids concern no snapshot.
         if *registered_at_lapse == Some(lapses) || catalog.is_standby() {
@@ -75,6 +83,44 @@ impl Gateway {
 
         *registered_at_lapse = Some(lapses);
         Ok(lapses)
+    }
+
+    /// Removes this gateway from the issuers before its node stops. Call it once the sessions have ended. If that does
+    /// not succeed soon, the gateway stays listed until its lease has ended.
+    pub fn retire_as_issuer(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let clock = &self.config().clock;
+            let removal = pin!(self.remove_own_issuer());
+            match select(removal, clock.sleep(RETIREMENT_PATIENCE)).await {
+                Either::Left((Ok(true), _)) => clock.sleep(LAST_REPORTS_WAIT).await,
+                Either::Left((Ok(false), _)) => {}
+                Either::Left((Err(error), _)) => {
+                    tracing::debug!(%error, "this node stays an issuer of transaction ids");
+                }
+                Either::Right(_) => tracing::debug!("this node stays an issuer of transaction ids"),
+            }
+        })
+    }
+
+    /// Removes this gateway at a timestamp above the ends of all its transactions. Returns whether it was listed.
+    async fn remove_own_issuer(&self) -> SqlResult<bool> {
+        let xids = &self.backends().xids;
+        // No assignment begins while this lock is held, and the next one adds the gateway again.
+        let mut registered_at_lapse = xids.registered_at_lapse.lock().await;
+        if registered_at_lapse.take().is_none() {
+            return Ok(false);
+        }
+
+        loop {
+            let txn = self.client().begin().await?;
+            let has_ended_all = xids.log.lock().has_ended_all(txn.start_ts());
+            if has_ended_all {
+                xid_issuers::delete(&txn, self.as_issuer())?;
+                txn.commit(CommitOptions::default()).await?;
+                return Ok(true);
+            }
+            self.config().clock.sleep(RETIREMENT_PAUSE).await;
+        }
     }
 
     /// Removes the issuers that have no catalog lease. Returns those that may still be listed.

@@ -127,6 +127,12 @@ impl XidLog {
         }
     }
 
+    /// Returns whether all transactions so far had ended at `ts`, so that no later snapshot counts one as running.
+    pub(super) fn has_ended_all(&self, ts: Timestamp) -> bool {
+        let is_idle = self.running.is_empty() && self.open_steps.is_empty();
+        is_idle && self.ended.back().is_none_or(|last| last.max_end_ts <= ts)
+    }
+
     /// Returns the present state of a transaction.
     pub(super) fn status(&self, xid: u64) -> XidStatus {
         if self.running.contains(&xid) {
@@ -282,6 +288,23 @@ mod tests {
         assert_eq!(log.status(7), XidStatus::Unknown);
         log.note_status(7, XidStatus::Aborted);
         assert_eq!(log.status(7), XidStatus::Aborted);
+    }
+
+    #[test]
+    fn a_transaction_needs_the_log_from_its_assignment_to_its_end() {
+        let mut log = XidLog::default();
+        assert!(log.has_ended_all(Timestamp(1)));
+
+        let assignment = log.begin_assignment();
+        assert!(!log.has_ended_all(Timestamp::MAX));
+        log.finish_assignment(assignment, Some(7));
+        assert!(!log.has_ended_all(Timestamp::MAX));
+
+        let end = log.begin_end(7);
+        log.finish_end(end, Timestamp(12), XidStatus::Unknown);
+        log.note_status(3, XidStatus::Committed);
+        assert!(!log.has_ended_all(Timestamp(11)));
+        assert!(log.has_ended_all(Timestamp(12)));
     }
 
     #[test]

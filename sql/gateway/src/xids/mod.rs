@@ -16,8 +16,9 @@
 //! with an unknown outcome ends at the highest timestamp that it could have. Both can only hold `xmin` back.
 //!
 //! **The issuers** are stored, so that a snapshot knows whose logs it needs (`issuers`). A gateway adds itself before its
-//! first id, and is removed once it has lost its catalog lease. Its transactions of that time cannot commit any more. A
-//! snapshot from before the removal has no exact answer if the gateway is gone, and gets an error (`snapshot`).
+//! first id, and is removed when it stops in order or has lost its catalog lease. Its transactions of that time cannot
+//! commit any more. A snapshot from before the removal has no exact answer if the gateway is gone, and gets an error
+//! (`snapshot`).
 
 mod issuers;
 mod log;
@@ -51,7 +52,8 @@ pub struct Xids {
     log: Mutex<XidLog>,
     /// Wakes the reports that wait for a step.
     step_finished: Notify,
-    /// How many of the gateway's leases had expired when it last added itself to the issuers.
+    /// How many of the gateway's leases had expired when it last added itself to the issuers. `None` if it has not
+    /// done so yet, or has retired.
     registered_at_lapse: tokio::sync::Mutex<Option<u64>>,
 }
 

@@ -81,10 +81,13 @@ impl Gateway {
     pub fn assign_xid(&self) -> BoxFuture<'_, SqlResult<RunningXid>> {
         Box::pin(async move {
             let catalog = Arc::clone(self.leased_catalog()?);
-            let lapses = self.register_as_issuer().await?;
-
             let xids = &self.backends().xids;
+            // The gateway must not retire before its log knows of the assignment.
+            let mut registered_at_lapse = xids.registered_at_lapse.lock().await;
+            let lapses = self.register_as_issuer(&mut registered_at_lapse).await?;
             let step = xids.log.lock().begin_assignment();
+            drop(registered_at_lapse);
+
             let mut assignment = Assignment { xids, step, xid: None };
             let mut xid = 0;
             while (xid as u32) < FIRST_NORMAL_XID {
