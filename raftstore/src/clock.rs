@@ -78,7 +78,6 @@ impl LeaseTime {
     }
 
     /// Returns whether a lease that counts from `start` until `end` still holds.
-    #[inline]
     pub fn is_within(self, start: Instant, end: Instant) -> bool {
         self.now < end && self.is_unpaused_since(start)
     }
@@ -105,8 +104,7 @@ impl PauseDetector {
     }
 
     /// Reads the two clocks, which must have the same pace. `wall` is the time since any fixed date.
-    #[inline]
-    pub fn read(&self, wall: impl Fn() -> Duration, monotonic: impl FnOnce() -> Instant) -> LeaseTime {
+    pub fn read(&self, wall: &dyn Fn() -> Duration, monotonic: &dyn Fn() -> Instant) -> LeaseTime {
         // In this order, a delay between the readings makes the lead seem smaller, and never looks like a pause.
         let wall_time = wall();
         let now = monotonic();
@@ -141,7 +139,7 @@ mod tests {
     /// Returns when the last pause was noticed, after each pair of a monotonic and a wall time in ms.
     fn resumptions<const N: usize>(readings: [(u64, u64); N]) -> [u128; N] {
         let detector = PauseDetector::new();
-        readings.map(|(now, wall)| detector.read(|| at(wall).0, || at(now)).resumed_at.0.as_millis())
+        readings.map(|(now, wall)| detector.read(&|| at(wall).0, &|| at(now)).resumed_at.0.as_millis())
     }
 
     #[test]
@@ -165,7 +163,7 @@ mod tests {
                 now_ms.set(now_ms.get() + delay_ms);
                 at(now_ms.get())
             };
-            detector.read(|| at(now_ms.get() + 5000).0, delayed_reading).resumed_at
+            detector.read(&|| at(now_ms.get() + 5000).0, &delayed_reading).resumed_at
         };
         assert_eq!([read(0), read(500), read(0)], [at(10); 3]);
     }

@@ -105,7 +105,9 @@ impl StoreHandle {
         if let Err(e) = check_leader(&self.shared.config, &before, target) {
             return Some(Err(e));
         }
-        if !self.has_valid_lease(&before) {
+        // A hidden pause is looked for only after the snapshot. A lease of the same term then rules out any successor.
+        let until = before.lease_until?;
+        if self.shared.clock.now() >= until && !self.shared.config.has_planted_bug(Planted::ServeExpiredLease) {
             return None;
         }
 

@@ -38,7 +38,7 @@ impl MonotonicClock for SystemClock {
         static PAUSES: PauseDetector = PauseDetector::new();
         #[allow(clippy::disallowed_methods)] // The lint directs all other code to this implementation.
         let wall = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        PAUSES.read(wall, || self.now())
+        PAUSES.read(&wall, &|| self.now())
     }
 }
 

@@ -65,7 +65,7 @@ impl MonotonicClock for NodeClock {
         // The two clocks of a real machine have the same drift.
         let start_ms = EPOCH_MS.saturating_add_signed(self.wall_offset_ms.load(Ordering::Relaxed));
         let wall = apply_drift(Duration::from_millis(start_ms) + self.world.now(), self.drift_ppm);
-        self.pauses.read(|| wall, || self.now())
+        self.pauses.read(&|| wall, &|| self.now())
     }
 }
 
