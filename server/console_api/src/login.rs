@@ -63,7 +63,8 @@ impl LoggedInUser {
     /// Returns whether the role is a superuser. Returns `false` while the node has no catalog lease, because its cached
     /// roles may then be stale.
     pub fn is_admin(&self) -> bool {
-        self.sql_node.gateway().lease_age().is_some() && self.sql_node.gateway().is_superuser(&self.identity.user)
+        let gateway = self.sql_node.gateway();
+        gateway.leased_catalog().is_ok_and(|catalog| catalog.holds()) && gateway.is_superuser(&self.identity.user)
     }
 
     /// Returns a catalog with the role as its current user. For a superuser it is that of the database with a table at

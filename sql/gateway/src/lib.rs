@@ -284,16 +284,16 @@ impl Gateway {
         self.known_catalog().roles().named(user).is_some_and(|role| role.superuser)
     }
 
-    /// Returns the time since PD last renewed the catalog lease, normally a second at most. `None` without a valid
-    /// lease.
+    /// Returns the time since PD last renewed the catalog lease, normally a second at most. `None` if the lease has
+    /// expired. One that is in doubt has an age, because a step of the wall clock cuts no node off.
     pub fn lease_age(&self) -> Option<Duration> {
-        self.catalog.get().filter(|catalog| catalog.holds()).map(|catalog| catalog.age())
+        self.catalog.get().filter(|catalog| !catalog.has_expired()).map(|catalog| catalog.age())
     }
 
     /// Fails with a fatal 57P03 if this node is cut off from the cluster: PD has not renewed its catalog lease for longer
     /// than an election takes. Replication then moves to another node, instead of waiting for timeouts here.
     pub fn check_connected(&self) -> SqlResult<()> {
-        if self.catalog.get().is_some_and(|catalog| !catalog.has_expired() && catalog.age() <= CUT_OFF_AFTER) {
+        if self.lease_age().is_some_and(|age| age <= CUT_OFF_AFTER) {
             Ok(())
         } else {
             Err(SqlError::unavailable("This node is cut off from the cluster.").fatal())

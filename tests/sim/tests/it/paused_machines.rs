@@ -152,3 +152,16 @@ fn steps_of_wall_clocks_cost_no_transaction_no_lock_and_no_election() {
         assert_eq!(terms(&fixture), terms_before);
     });
 }
+
+#[test]
+fn a_step_of_its_wall_clock_cuts_no_gateway_off() {
+    simulate(Bug::None, |fixture| async move {
+        let mut client = fixture.client(0);
+        run(&mut client, "SELECT 1::bigint").await;
+
+        fixture.cluster.jump_clock(0, 100);
+        let gateway = client.gateway();
+        assert!(!gateway.leased_catalog().unwrap().holds(), "the lease is in doubt");
+        assert!(gateway.lease_age().is_some());
+    });
+}
