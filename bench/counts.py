@@ -1,6 +1,6 @@
 """Counts this build's instructions and round trips, and compares them with the history in history.csv.
 
-    ./dev bench counts [--append] [--commit REVISION]
+    ./dev bench counts [--append | --accept] [--commit REVISION]
 
 Instructions are counted as by `./dev bench instructions`, on the light build. Round trips are the sums of the files in
 tests/sim/tests/it/round_trips, which the tests hold exactly. Fails if a count has grown since its last line:
@@ -46,7 +46,8 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="./dev bench counts", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--append", action="store_true", help="adds the counts to the history")
+    parser.add_argument("--append", action="store_true", help="adds the counts to the history, unless one has grown")
+    parser.add_argument("--accept", action="store_true", help="adds them even then")
     parser.add_argument("--commit", default="HEAD", metavar="REVISION", help="from which FLAREDB_BIN was built")
     parser.add_argument("--transactions", type=positive, default=200)
     parser.add_argument("--rounds", type=positive, default=5)
@@ -125,7 +126,8 @@ def compare(count: Count, history: list[Count], checks: Checks) -> None:
 
 def main() -> None:
     options = arguments()
-    if options.append and options.commit == "HEAD" and output_of("git", "diff", "HEAD", "--", f":!{HISTORY}"):
+    is_recorded = options.append or options.accept
+    if is_recorded and options.commit == "HEAD" and output_of("git", "diff", "HEAD", "--", f":!{HISTORY}"):
         raise SystemExit("the history holds only counts of commits: commit your changes first")
 
     date, commit = output_of("git", "show", "--no-patch", "--format=%cs %h", options.commit).split()
@@ -137,7 +139,7 @@ def main() -> None:
     history = read_history(HISTORY)
     for count in counts:
         compare(count, history, checks)
-    if options.append:
+    if options.accept or (options.append and not checks.missed):
         append_history(HISTORY, counts)
     checks.end()
 

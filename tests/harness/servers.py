@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import pathlib
+import resource
 import shutil
 import socket
 import subprocess
@@ -60,6 +61,10 @@ def reserve_port(port: int) -> bool:
 
 def free_ports(count: int) -> list[int]:
     """Ports that no other test and no client's socket takes, also while their node is down."""
+    # A long test can hold more reservations than the usual limit of open files.
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+
     start = os.getpid() % len(PORTS)
     candidates = itertools.chain(PORTS[start:], PORTS[:start])
     ports = list(itertools.islice(filter(reserve_port, candidates), count))

@@ -9,6 +9,7 @@ import argparse
 import os
 import pathlib
 import random
+import signal
 import subprocess
 import time
 
@@ -43,13 +44,17 @@ def search(plan: Plan, runner: Runner, options: argparse.Namespace) -> dict[str,
     end = time.monotonic() + 60 * options.minutes
     while step := plan.next(end - time.monotonic()):
         part, trial, seed = step
-        outcome = runner.run(["./dev", *trial.arguments(seed)], HANG_FACTOR * trial.seconds + HANG_SECONDS)
+        # Fault tests replay on the release build unless they are told otherwise.
+        command = ["env", "FLAREDB_PROFILE=light", "./dev", *trial.arguments(seed)]
+        outcome = runner.run(command, HANG_FACTOR * trial.seconds + HANG_SECONDS)
         part.seconds_used += outcome.seconds
         outcomes[part.name].append(outcome)
 
         print(f"{'FAILED' if outcome.failure else 'ok':<6} {outcome.seconds:6.1f} s  {outcome.replay}", flush=True)
         if outcome.failure and options.fail_fast:
             break
+        if outcome.failure:
+            part.trials.remove(trial)
     return outcomes
 
 
@@ -71,6 +76,9 @@ def report(outcomes: dict[str, list[Outcome]]) -> None:
 
 def main() -> None:
     options = arguments()
+    # So that the running trial is stopped too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
     trials = trials_by_part(simulator_kinds(os.environ["FLAREDB_SIM_BIN"]), options.minutes, options.bug)
     plan = Plan([Part(name, SHARES[name], trials[name]) for name in options.only], options.seed)
 
