@@ -2,8 +2,8 @@
 
     ./dev faults outbox [--runs 50] [--rows 250] [--kill] [--dir FOLDER]
 
-Each row has the id of its transaction. The reader takes only rows below the `xmin` of its snapshot, and goes on from the
-last one. Each run is made at each isolation level, and all on one cluster. In every other run the sessions use
+Each row has the id of its transaction. The reader takes only rows below the `xmin` of its snapshot, and goes on from
+the last one. Each run is made at each isolation level, and all on one cluster. In every other run the sessions use
 transaction blocks. With `--kill`, a node other than the reader's gets `kill -9` in each run and starts again.
 Fails when the reader misses a row, or when a snapshot calls a row invisible that its statement sees.
 """
