@@ -135,7 +135,9 @@ def run(checks, cluster, name, seconds):
     checks.holds("no catalog lease runs out", "lease ran out" not in cluster.logs())
     checks.holds("RocksDB stops no writes", "Stopping writes" not in cluster.logs())
     checks.holds("PD moves only to a healthy node", has_pd_moved == (name == "minority"))
-    checks.holds("the slow score notices", score >= 50, f"{score:.0f}")
+    # A load ingests its files and fills no memtable, so no flush is waiting.
+    if name != "loads":
+        checks.holds("the slow score notices", score >= 50, f"{score:.0f}")
     checks.at_most("memtables", memtable_mib, MOST_MEMTABLE_MIB, "MiB")
 
     # Only a flush that never ends may outlast a commit's patience.
