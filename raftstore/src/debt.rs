@@ -50,7 +50,7 @@ const LEVEL_0_FILES: Range<u64> = 10..30;
 const PENDING_COMPACTION_BYTES: Range<u64> = 16 << 30..112 << 30;
 /// The bytes of committed entries that wait for the apply thread.
 const APPLY_BYTES: Range<u64> = 32 << 20..96 << 20;
-/// The tasks of the apply thread. A heavy entry may be small, so bytes alone do not limit the lag.
+/// The heavy tasks of the apply thread. One may be small, so bytes alone do not limit the lag.
 const APPLY_TASKS: Range<u64> = 128..512;
 /// The age of the apply thread's task, in ms. A heavy entry behind one that hangs would hold its whole region up.
 const APPLY_TASK_MS: Range<u64> = 5_000..10_000;

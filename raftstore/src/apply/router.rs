@@ -44,13 +44,22 @@ struct RegionApplyBacklog {
     tasks_awaiting_background: Vec<ApplyTask>,
 }
 
+/// An unfinished task of the apply thread.
+struct BackgroundTask {
+    region: RegionId,
+    bytes: usize,
+    /// False for the light entries that a heavy task has taken along.
+    is_heavy: bool,
+}
+
 /// Divides a store's apply tasks between the store loop and the apply thread.
 #[derive(Default)]
 pub struct ApplyRouter {
-    /// The region and the bytes of each unfinished background task, the oldest first.
-    background_task_bytes: VecDeque<(RegionId, usize)>,
+    /// The oldest comes first.
+    background_tasks: VecDeque<BackgroundTask>,
     backlogs_by_region: BTreeMap<RegionId, RegionApplyBacklog>,
     backlog_bytes: usize,
+    heavy_task_count: usize,
     has_out_of_order_bug: bool,
 }
 
@@ -99,11 +108,14 @@ impl ApplyRouter {
     /// Queues a slow task for the background apply thread, behind the region's tasks that were waiting.
     fn route_to_apply_thread(&mut self, task: ApplyTask, routed: &mut RoutedTasks) {
         self.backlog_bytes += task_bytes(&task);
+        self.heavy_task_count += 1;
         let backlog = self.backlogs_by_region.entry(task.region.id).or_default();
         // The region's waiting light entries come earlier in its log, so they go first.
-        for task in backlog.tasks_awaiting_background.drain(..).chain([task]) {
+        let light_tasks = backlog.tasks_awaiting_background.drain(..).map(|task| (task, false));
+        for (task, is_heavy) in light_tasks.chain([(task, true)]) {
             backlog.background_task_count += 1;
-            self.background_task_bytes.push_back((task.region.id, task_bytes(&task)));
+            let bytes = task_bytes(&task);
+            self.background_tasks.push_back(BackgroundTask { region: task.region.id, bytes, is_heavy });
             routed.background.push(task);
         }
     }
@@ -111,7 +123,9 @@ impl ApplyRouter {
     /// Records that the oldest background task is applied. The tasks that have waited for it go back to the front of
     /// `unrouted_tasks`. Panics if there is no background task.
     pub fn finish_oldest(&mut self, unrouted_tasks: &mut Vec<ApplyTask>) {
-        let (region, bytes) = self.background_task_bytes.pop_front().expect("a result has a task");
+        let BackgroundTask { region, bytes, is_heavy } =
+            self.background_tasks.pop_front().expect("a result has a task");
+        self.heavy_task_count -= usize::from(is_heavy);
         self.backlog_bytes -= bytes;
 
         let backlog = self.backlogs_by_region.get_mut(&region).expect("a region with a task has a backlog");
@@ -130,7 +144,7 @@ impl ApplyRouter {
 
     /// Returns whether no background task is unfinished.
     pub fn is_idle(&self) -> bool {
-        self.background_task_bytes.is_empty()
+        self.background_tasks.is_empty()
     }
 
     /// Returns the bytes of the background tasks and of the tasks that wait for them.
@@ -138,9 +152,10 @@ impl ApplyRouter {
         self.backlog_bytes
     }
 
-    /// Returns the number of unfinished background tasks.
-    pub(crate) fn background_task_count(&self) -> usize {
-        self.background_task_bytes.len()
+    /// Returns the number of unfinished heavy tasks. The light ones between them do not count: a busy region gathers
+    /// hundreds behind one heavy task, and they take little time.
+    pub(crate) fn heavy_task_count(&self) -> usize {
+        self.heavy_task_count
     }
 }
 
@@ -206,7 +221,22 @@ mod tests {
     fn the_backlog_has_the_entries_that_wait_too() {
         let mut router = ApplyRouter::default();
         route(&mut router, vec![task(2, "A b"), task(3, "c")]);
-        assert_eq!([router.background_task_count(), router.backlog_bytes()], [1, task_bytes(&task(2, "A b"))]);
+        assert_eq!([router.heavy_task_count(), router.backlog_bytes()], [1, task_bytes(&task(2, "A b"))]);
+    }
+
+    #[test]
+    fn light_tasks_that_are_taken_along_do_not_count_as_heavy() {
+        let mut router = ApplyRouter::default();
+        route(&mut router, vec![task(2, "A"), task(2, "b"), task(2, "c")]);
+        assert_eq!(route(&mut router, vec![task(2, "D")]), ["", "b c D"]);
+
+        let counts = [(); 4].map(|()| {
+            let count = router.heavy_task_count();
+            router.finish_oldest(&mut Vec::new());
+            count
+        });
+        assert_eq!(counts, [2, 1, 1, 1]);
+        assert_eq!(router.heavy_task_count(), 0);
     }
 
     #[test]

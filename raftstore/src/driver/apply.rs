@@ -154,6 +154,6 @@ impl ApplyDriver {
     fn publish_backlog(&self) {
         let work = &self.shared_apply_context.work;
         work.apply_bytes.store(self.router.backlog_bytes() as u64, Ordering::Relaxed);
-        work.apply_tasks.store(self.router.background_task_count() as u64, Ordering::Relaxed);
+        work.apply_tasks.store(self.router.heavy_task_count() as u64, Ordering::Relaxed);
     }
 }
