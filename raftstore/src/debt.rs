@@ -48,6 +48,9 @@ const IMMUTABLE_MEMTABLES: Range<u64> = 8..40;
 const LEVEL_0_FILES: Range<u64> = 10..30;
 /// The bytes that await compaction in one family. The middle is RocksDB's default too.
 const PENDING_COMPACTION_BYTES: Range<u64> = 16 << 30..112 << 30;
+/// From the start of this range on, where RocksDB would stop all writes, those bytes add to [`ALL_WRITES_STOP_DEBT`].
+/// Below it they stop only large writes.
+const EXCESS_PENDING_COMPACTION_BYTES: Range<u64> = 256 << 30..352 << 30;
 /// The bytes of committed entries that wait for the apply thread.
 const APPLY_BYTES: Range<u64> = 32 << 20..96 << 20;
 /// The heavy tasks of the apply thread. One may be small, so bytes alone do not limit the lag.
@@ -95,6 +98,13 @@ fn scale(value: u64, range: Range<u64>) -> u32 {
     percent.min(APPENDS_STOP_DEBT.into()) as u32
 }
 
+fn debt_of_pending_compaction(bytes: u64) -> u32 {
+    if bytes < EXCESS_PENDING_COMPACTION_BYTES.start {
+        return scale(bytes, PENDING_COMPACTION_BYTES).min(LARGE_WRITES_STOP_DEBT);
+    }
+    (ALL_WRITES_STOP_DEBT + scale(bytes, EXCESS_PENDING_COMPACTION_BYTES)).min(APPENDS_STOP_DEBT)
+}
+
 /// Rates a series of measurements.
 #[derive(Debug, Default)]
 pub(crate) struct BacklogRater {
@@ -116,7 +126,7 @@ impl BacklogRater {
         let flush = memory.max(scale(engine.immutable_memtables, IMMUTABLE_MEMTABLES));
 
         let level_0 = scale(engine.level_0_files, LEVEL_0_FILES);
-        let mut compaction = level_0.max(scale(engine.pending_compaction_bytes, PENDING_COMPACTION_BYTES));
+        let mut compaction = level_0.max(debt_of_pending_compaction(engine.pending_compaction_bytes));
         // Waiting would not pay this debt, and the repair that ends the pause needs snapshots.
         if backlog.are_compactions_paused {
             compaction = compaction.min(HIGH_DEBT);
@@ -212,7 +222,7 @@ mod tests {
         assert_eq!([128, 224, 320, 416].map(|mib| rate(|b| b.engine.unflushed_bytes = mib * MIB).flush), steps);
         assert_eq!([8, 24, 40, 56].map(|count| rate(|b| b.engine.immutable_memtables = count).flush), steps);
         assert_eq!([10, 20, 30, 40].map(|count| rate(|b| b.engine.level_0_files = count).compaction), steps);
-        assert_eq!([1, 64, 112, 160].map(|gib| rate(|b| b.engine.pending_compaction_bytes = gib << 30).debt()), steps);
+        assert_eq!([1, 64, 112, 256].map(|gib| rate(|b| b.engine.pending_compaction_bytes = gib << 30).debt()), steps);
         assert_eq!([32, 64, 96, 128].map(|mib| rate(|b| b.apply_bytes = mib * MIB).apply), steps);
         assert_eq!([128, 320, 512, 704].map(|count| rate(|b| b.apply_tasks = count).debt()), steps);
     }
@@ -225,6 +235,12 @@ mod tests {
             b.are_compactions_paused = true;
         });
         assert_eq!(damaged.debt(), HIGH_DEBT);
+    }
+
+    #[test]
+    fn pending_compaction_stops_small_writes_only_where_rocksdb_would() {
+        let debts = [160, 255, 256, 280, 1000].map(|gib| debt_of_pending_compaction(gib << 30));
+        assert_eq!(debts, [100, 100, 150, 175, 175]);
     }
 
     #[test]
