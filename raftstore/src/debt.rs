@@ -10,6 +10,9 @@
 //!                                     │ no snapshots          │                  │
 //! ```
 //!
+//! A reader must end the locks of a finished transaction, often many at once. So heavy proposals that end locks pass up
+//! to a debt of 125. The rest is left to small writes, which a scan over a large transaction's locks would else stop.
+//!
 //! PD's region is exempt at each level. It adds some hundred bytes a second.
 //!
 //! Followers apply as much as their leader, so stores tell each other their debts, and a leader obeys the debt of its
@@ -20,7 +23,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use proto::{
     PD_REGION, PeerRole, Region, RegionId, StoreId,
-    wire::{RegionError, ServerBusy, region_error::Kind},
+    wire::{DiskRoom, RegionError, ServerBusy, region_error::Kind},
 };
 
 use crate::engine::EngineBacklog;
@@ -29,6 +32,8 @@ use crate::engine::EngineBacklog;
 pub const HIGH_DEBT: u32 = 50;
 /// From this debt on, heavy proposals and snapshots are refused.
 pub const LARGE_WRITES_STOP_DEBT: u32 = 100;
+/// From this debt on, heavy proposals are refused even if they end locks.
+const LARGE_RELEASES_STOP_DEBT: u32 = 125;
 /// From this debt on, all proposals are refused.
 const ALL_WRITES_STOP_DEBT: u32 = 150;
 /// The highest debt, at which a follower drops appends. A quorum stops before it, so that the proposals under way still
@@ -133,7 +138,7 @@ impl BacklogRater {
         }
 
         // A task that hangs takes no memory, so small writes go on.
-        let hang = scale(backlog.background_apply_age.as_millis() as u64, APPLY_TASK_MS).min(LARGE_WRITES_STOP_DEBT);
+        let hang = scale(backlog.background_apply_age.as_millis() as u64, APPLY_TASK_MS).min(LARGE_RELEASES_STOP_DEBT);
         let apply = hang.max(scale(backlog.apply_bytes, APPLY_BYTES)).max(scale(backlog.apply_tasks, APPLY_TASKS));
 
         let is_slow = flush.max(compaction).max(apply) >= HIGH_DEBT
@@ -154,9 +159,14 @@ pub struct RegionDebt {
 
 impl RegionDebt {
     /// Returns whether a proposal must be refused. `is_heavy` is called only if that matters.
-    pub(crate) fn refuses(self, region: RegionId, is_heavy: impl FnOnce() -> bool) -> bool {
+    ///
+    /// A batch that ends locks may use the whole reserve of a disk, so `fullest_disk` tells it apart. Large writes of
+    /// the catalog and garbage collection may too, but they are held back before they are proposed.
+    pub(crate) fn refuses(self, region: RegionId, fullest_disk: DiskRoom, is_heavy: impl FnOnce() -> bool) -> bool {
+        let may_end_locks = fullest_disk == DiskRoom::LowReserve;
+        let heavy_stop_debt = if may_end_locks { LARGE_RELEASES_STOP_DEBT } else { LARGE_WRITES_STOP_DEBT };
         let has_reached = |debt| self.quorum >= debt && region != PD_REGION;
-        has_reached(ALL_WRITES_STOP_DEBT) || (has_reached(LARGE_WRITES_STOP_DEBT) && is_heavy())
+        has_reached(ALL_WRITES_STOP_DEBT) || (has_reached(heavy_stop_debt) && is_heavy())
     }
 }
 
@@ -229,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_hanging_task_and_paused_compactions_leave_small_writes_alone() {
-        assert_eq!(rate(|b| b.background_apply_age = 3600 * SECOND).debt(), LARGE_WRITES_STOP_DEBT);
+        assert_eq!(rate(|b| b.background_apply_age = 3600 * SECOND).debt(), LARGE_RELEASES_STOP_DEBT);
         let damaged = rate(|b| {
             b.engine.level_0_files = 100;
             b.are_compactions_paused = true;
@@ -253,6 +263,20 @@ mod tests {
         assert!(rate(|b| b.sync_age = 10 * SECOND).is_slow && !rate(|b| b.sync_age = SECOND).is_slow);
         assert!(rate(|b| b.inline_apply_age = SECOND).is_slow);
         assert!(rate(|b| b.engine.level_0_files = 20).is_slow && !rate(|b| b.engine.level_0_files = 19).is_slow);
+    }
+
+    #[test]
+    fn heavy_proposals_that_end_locks_stop_after_other_heavy_ones_and_before_light_ones() {
+        let first_refusal = |region, fullest_disk, is_heavy: bool| {
+            let debts = (0..=APPENDS_STOP_DEBT).map(|debt| RegionDebt { quorum: debt, highest: debt });
+            debts.filter(|debt| debt.refuses(region, fullest_disk, || is_heavy)).map(|debt| debt.quorum).min()
+        };
+
+        assert_eq!(first_refusal(RegionId(2), DiskRoom::Enough, true), Some(100));
+        assert_eq!(first_refusal(RegionId(2), DiskRoom::Reserve, true), Some(100));
+        assert_eq!(first_refusal(RegionId(2), DiskRoom::LowReserve, true), Some(125));
+        assert_eq!(first_refusal(RegionId(2), DiskRoom::LowReserve, false), Some(150));
+        assert_eq!(first_refusal(PD_REGION, DiskRoom::Enough, true), None);
     }
 
     #[test]

@@ -137,7 +137,7 @@ impl StoreCore {
         let region = request.target.region;
         let Some(replica) = self.replicas.get(&region).filter(|replica| replica.is_leader()) else { return false };
         let debt = self.debts.of_region(replica.region(), self.config.store);
-        debt.refuses(region, || is_expensive_to_apply(&request.ops, request.bytes))
+        debt.refuses(region, request.fullest_disk, || is_expensive_to_apply(&request.ops, request.bytes))
     }
 
     /// Returns whether this store takes no more entries of a region, for a full disk or for its debt.
