@@ -17,7 +17,7 @@
 //!
 //! Followers apply as much as their leader, so stores tell each other their debts, and a leader obeys the debt of its
 //! quorum. A minority only slows large writes, as CockroachDB's flow tokens do. If that is not enough it falls behind,
-//! like a store with a full disk, and catches up later.
+//! like a store with a full disk, and catches up later. A leader that is itself in that minority resigns.
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
@@ -204,6 +204,15 @@ impl StoreDebts {
             highest: region.peers.iter().filter_map(|peer| debt_of(peer.store)).max().unwrap_or(0),
         }
     }
+
+    /// Returns whether `leader` should hand a region over to `successor`, under which its large writes would go on.
+    /// That takes a quorum without the old leader, which may refuse the successor's first entry.
+    pub(crate) fn should_hand_over(&self, region: &Region, leader: StoreId, successor: StoreId) -> bool {
+        region.id != PD_REGION
+            && self.0.get(&leader).is_some_and(|debt| *debt >= LARGE_WRITES_STOP_DEBT)
+            && self.0.get(&successor).is_some_and(|debt| *debt < HIGH_DEBT)
+            && self.of_region(region, successor).quorum < LARGE_WRITES_STOP_DEBT
+    }
 }
 
 #[cfg(test)]
@@ -296,5 +305,23 @@ mod tests {
         assert_eq!(debts(&[0, 70, 120, 0]), [70, 120]);
         assert_eq!(debts(&[120, 0, 0, 0]), [120, 120]);
         assert_eq!(debts(&[0, 120]), [120, 120], "the third voter is silent");
+    }
+
+    #[test]
+    fn a_leader_that_stops_large_writes_hands_over_to_a_healthy_quorum() {
+        let voter = |id| Peer { id: PeerId(id), store: StoreId(id), role: PeerRole::Voter };
+        let hands_over = |id, of_stores: &[u32]| {
+            let peers = vec![voter(1), voter(2), voter(3)];
+            let region = Region { id, range: KeyRange::default(), epoch: Epoch::default(), peers };
+            let debts = StoreDebts::new((1..).map(StoreId).zip(of_stores.iter().copied()));
+            debts.should_hand_over(&region, StoreId(1), StoreId(2))
+        };
+
+        assert!(hands_over(RegionId(2), &[100, 49, 99]));
+        assert!(!hands_over(RegionId(2), &[99, 0, 0]));
+        assert!(!hands_over(RegionId(2), &[150, 50, 0]), "the successor is slow too");
+        assert!(!hands_over(RegionId(2), &[150, 0, 100]), "so is its quorum");
+        assert!(!hands_over(RegionId(2), &[175, 0]), "the third voter is silent");
+        assert!(!hands_over(PD_REGION, &[150, 0, 0]), "no debt holds PD back");
     }
 }

@@ -28,7 +28,7 @@ use super::StoreCore;
 use crate::{
     apply::is_expensive_to_apply,
     clock::Instant,
-    debt::{APPENDS_STOP_DEBT, StoreDebts},
+    debt::{APPENDS_STOP_DEBT, LARGE_WRITES_STOP_DEBT, StoreDebts},
     effect::ProposeRequest,
     region::membership,
 };
@@ -198,16 +198,19 @@ impl StoreCore {
         }
     }
 
-    /// Transfers this store's leaders to healthy stores if it is not fit to lead. Call it every tick.
+    /// Transfers this store's leaders to healthy stores if it is not fit to lead, or if its debt alone stops their
+    /// large writes. Call it every tick.
     pub(super) fn evict_leaders_if_unfit(&mut self, now: Instant) {
-        if self.is_fit_to_lead(now) {
+        let is_fit = self.is_fit_to_lead(now);
+        if is_fit && self.store_liveness.own_debt < LARGE_WRITES_STOP_DEBT {
             return;
         }
 
         let fit_stores = Vec::from_iter(
             self.store_liveness.live_stores().filter(|store| self.leadership_refusal_reason(*store).is_none()),
         );
-        let is_fit = |store| fit_stores.contains(&store);
+        let own_store = self.config.store;
+        let debts = &self.debts;
 
         // Replicas are visited in order of region id, so PD's region (id 1) is transferred first.
         let mut transfers = 0;
@@ -215,7 +218,13 @@ impl StoreCore {
             if transfers == MAX_LEADER_TRANSFERS_PER_TICK {
                 break;
             }
-            if replica.is_leader() && replica.resign_leadership(now, is_fit) {
+            if !replica.is_leader() {
+                continue;
+            }
+
+            let is_better = |store: &StoreId| !is_fit || debts.should_hand_over(replica.region(), own_store, *store);
+            let successors = Vec::from_iter(fit_stores.iter().copied().filter(is_better));
+            if !successors.is_empty() && replica.resign_leadership(now, |store| successors.contains(&store)) {
                 self.regions_with_output.insert(*region);
                 transfers += 1;
             }
