@@ -158,6 +158,8 @@ struct StoreReports {
     clock_readings: Mutex<locks::lock_leases::StoreClockReadings>,
     speculation_history: Mutex<speculation::SpeculationHistory>,
     read_leases: read::leases::ReadLeases,
+    /// When flow control last refused a write.
+    throttled_at: Mutex<Option<Instant>>,
 }
 
 /// Runs transactions. Cheap to clone; clones share the region map.

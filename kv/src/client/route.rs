@@ -20,6 +20,8 @@ pub(crate) struct Deadline(pub(crate) Instant);
 const MIN_TIME_LEFT_TO_SEND: Duration = Duration::from_millis(1);
 /// A write that flow control refuses is sent again only with this much time left: enough for a pause and a delay.
 const MIN_TIME_LEFT_WHEN_THROTTLED: Duration = Duration::from_secs(1);
+/// For this long after a refusal by flow control, the client expects more. It outlasts a failed commit and its retry.
+const THROTTLING_MEMORY: Duration = Duration::from_secs(60);
 
 /// The result of one attempt to send a request.
 // The large `Reply` is not boxed: on the hot path, moving it twice is cheaper than an allocation.
@@ -60,6 +62,12 @@ impl Client {
 
     pub(crate) fn is_past_deadline(&self, deadline: Deadline) -> bool {
         self.time_until(deadline) < MIN_TIME_LEFT_TO_SEND
+    }
+
+    /// Returns whether flow control has lately refused a write of this client.
+    pub(crate) fn was_recently_throttled(&self) -> bool {
+        let throttled_at = *self.inner.store_reports.throttled_at.lock();
+        throttled_at.is_some_and(|time| self.inner.clock.now().since(time) < THROTTLING_MEMORY)
     }
 
     /// Sleeps for the next pause of `backoff`, but at least `min_pause`. Fails with `reason` if the deadline would
@@ -288,8 +296,12 @@ impl Client {
         let decision = self.inner.region_map.write().on_error(route, &error);
         let reason = format!("{} on {}: {error}", route.region.id, route.store);
 
-        // The last refusal ends the operation, so that its error names the cause and not only a timeout.
         let is_throttled = matches!(&error.kind, Some(Kind::ServerBusy(busy)) if busy.is_throttled);
+        if is_throttled {
+            *self.inner.store_reports.throttled_at.lock() = Some(self.inner.clock.now());
+        }
+
+        // The last refusal ends the operation, so that its error names the cause and not only a timeout.
         if is_throttled && self.time_until(deadline) < MIN_TIME_LEFT_WHEN_THROTTLED {
             return AttemptOutcome::Failed(Error::Unavailable(reason));
         }

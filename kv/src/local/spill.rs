@@ -508,6 +508,52 @@ impl Rpc for CommitGateRpc {
     }
 }
 
+/// An `Rpc` that refuses the next `refusals` requests, as flow control does.
+struct ThrottlingRpc {
+    service: Service,
+    refusals: AtomicU64,
+}
+
+#[async_trait]
+impl Rpc for ThrottlingRpc {
+    async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
+        if self.refusals.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_err() {
+            return Ok(self.service.call(request).await);
+        }
+        let mut reply = Reply::default();
+        reply.response.region_error = Some(raftstore::debt::flow_control_error(RegionId(2)));
+        Ok(reply)
+    }
+
+    fn local_store(&self) -> Option<StoreId> {
+        None
+    }
+}
+
+fn throttled_client(local: &LocalKv, config: ClientConfig) -> (Client, Arc<ThrottlingRpc>) {
+    let rpc = Arc::new(ThrottlingRpc { service: local.service.clone(), refusals: AtomicU64::new(0) });
+    (Client::with_config(rpc.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config), rpc)
+}
+
+#[tokio::test]
+async fn a_transaction_spills_early_after_flow_control_has_refused_a_write() {
+    let local = LocalKv::start(&[], None);
+    let (client, rpc) = throttled_client(&local, ClientConfig::default());
+    let large = client.begin().await.unwrap();
+    large.put(key(1), Bytes::from(vec![7; 2 << 20])).unwrap();
+    large.make_room().await.unwrap();
+    assert!(!large.has_spilled());
+
+    let small = client.begin().await.unwrap();
+    small.put(key(2), value(2)).unwrap();
+    rpc.refusals.store(1, Ordering::SeqCst);
+    small.commit(CommitOptions::default()).await.unwrap();
+
+    large.make_room().await.unwrap();
+    assert!(large.has_spilled());
+    large.commit(CommitOptions::default()).await.unwrap();
+}
+
 /// Spills ten values of 2 MiB, overwrites them after a savepoint, and rolls back to it. These small requests make the
 /// store rewrite 20 MiB of locks, and the long values must survive.
 #[tokio::test]

@@ -73,6 +73,10 @@ use crate::{
     planted::Planted,
 };
 
+/// The most that a transaction buffers while flow control refuses writes. A commit has to send its buffer within a
+/// fixed time, whereas a spill may take as long as the stores need.
+const THROTTLED_SPILL_BYTES: usize = 2 * MAX_REQUEST_BYTES;
+
 /// The state of a large transaction that has spilled: sent buffered writes to the stores as locks before its commit.
 pub(crate) struct SpillState {
     locks_guard: Arc<SpilledLocksGuard>,
@@ -222,7 +226,10 @@ impl Txn {
         let config = &self.inner.client.inner.config;
         let (is_full, is_flush_due, is_primary_lost) = {
             let state = self.state()?;
-            let is_full = state.buffer.memory_bytes() > config.spill_bytes || state.locks.len() > config.spill_rows;
+            let bytes = state.buffer.memory_bytes();
+            let is_full = bytes > config.spill_bytes
+                || state.locks.len() > config.spill_rows
+                || (bytes > THROTTLED_SPILL_BYTES && self.inner.client.was_recently_throttled());
             let is_flush_due = state.buffer.len() >= config.flush_keys;
             let is_primary_lost = state
                 .spill_state
