@@ -346,7 +346,7 @@ impl Client {
         range: &KeyRange,
         reverse: bool,
         source: ReadSource,
-        mut deadline: Deadline,
+        deadline: Deadline,
         body: impl Fn(KeyRange) -> Body,
     ) -> Result<(KeyRange, Reply), Error> {
         let mut backoff = Backoff::ROUTING;
@@ -370,9 +370,6 @@ impl Client {
 
             let attempt =
                 self.send_once_to(&route, source, body(part.clone()), backoff.attempt_timeout(), deadline).await;
-            if attempt.is_throttled() {
-                deadline = self.new_operation_deadline();
-            }
             if let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? {
                 return Ok((part, reply));
             }

@@ -554,6 +554,20 @@ async fn a_transaction_spills_early_after_flow_control_has_refused_a_write() {
     large.commit(CommitOptions::default()).await.unwrap();
 }
 
+#[tokio::test]
+async fn a_rollback_to_a_savepoint_does_not_wait_for_flow_control_without_end() {
+    let config = ClientConfig { spill_bytes: 0, operation_timeout: Duration::from_secs(2), ..ClientConfig::default() };
+    let local = LocalKv::start(&[], None);
+    let (client, rpc) = throttled_client(&local, config);
+    let txn = client.begin().await.unwrap();
+    let savepoint = txn.savepoint();
+    txn.put(key(1), value(1)).unwrap();
+    txn.make_room().await.unwrap();
+
+    rpc.refusals.store(u64::MAX, Ordering::SeqCst);
+    assert!(matches!(txn.roll_back_to(&savepoint).await, Err(Error::Unavailable(_))));
+}
+
 /// Spills ten values of 2 MiB, overwrites them after a savepoint, and rolls back to it. These small requests make the
 /// store rewrite 20 MiB of locks, and the long values must survive.
 #[tokio::test]

@@ -33,6 +33,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -76,6 +77,8 @@ use crate::{
 /// The most that a transaction buffers while flow control refuses writes. A commit has to send its buffer within a
 /// fixed time, whereas a spill may take as long as the stores need.
 const THROTTLED_SPILL_BYTES: usize = 2 * MAX_REQUEST_BYTES;
+/// The pause before a finished transaction's locks are resolved anew, after flow control has outlasted an attempt.
+const THROTTLED_RESOLVE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state of a large transaction that has spilled: sent buffered writes to the stores as locks before its commit.
 pub(crate) struct SpillState {
@@ -726,9 +729,18 @@ impl SpilledLocksGuard {
             .await
     }
 
-    /// Commits all spilled locks of the transaction at `commit_ts`, or rolls them back if `commit_ts` is zero.
+    /// Commits all spilled locks of the transaction at `commit_ts`, or rolls them back if `commit_ts` is zero. It waits
+    /// for flow control without a limit, so it is only for background tasks.
     async fn resolve_locks(&self, commit_ts: Timestamp) -> Result<(), Error> {
-        self.client.resolve_locks_in_ranges(self.spilled_ranges(), self.start_ts, commit_ts).await
+        let client = &self.client;
+        loop {
+            let ranges = self.spilled_ranges();
+            let result = client.resolve_locks_in_ranges(ranges, self.start_ts, commit_ts).await;
+            if !matches!(result, Err(Error::Unavailable(_))) || !client.was_recently_throttled() {
+                return result;
+            }
+            client.inner.clock.sleep(THROTTLED_RESOLVE_PAUSE).await;
+        }
     }
 
     fn resolve_in_background(self: Arc<Self>, commit_ts: Timestamp) {
