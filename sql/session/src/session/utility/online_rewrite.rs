@@ -9,8 +9,8 @@
 //!   copy ── any such failure ──► wait for the lock, release it ──► copy ── deadlock ──► lock ──► copy
 //! ```
 //!
-//! The second copy blocks nobody either, so a value that is really wrong never stops the table's users. Its error stands:
-//! all who use the table by then began after the statement, and would have waited for it in PostgreSQL.
+//! The second copy blocks nobody either, so a value that is really wrong stops the table's users only during that wait.
+//! Its error stands: all who use the table by then began after the statement, and would have waited for it in PostgreSQL.
 
 use analyzer::ddl::Ddl;
 use catalog::{
