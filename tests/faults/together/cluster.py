@@ -11,7 +11,7 @@ from tests.harness.servers import DurableFlareDB
 
 PASSWORD = "together"
 # The safe point advances every half of the retention, and each step waits for that.
-FLAGS = ["--gc-retention", "6s", "--memory", "1GiB"]
+FLAGS = ["--gc-retention", "12s", "--memory", "1GiB"]
 
 
 class Cluster(EncryptedFlareDB, DurableFlareDB):

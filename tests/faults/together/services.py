@@ -197,7 +197,12 @@ def relay(observer):
         observer.sql.node += 1
         entry = observer.sql.node % source.count
         with Session(source, observer.database, entry) as session:
-            return int(session.value("SHOW port")) != source.sql[entry]
+            if int(session.value("SHOW port")) != source.sql[entry]:
+                return True
+
+            # PD gives a database a home from 20 accesses a second on, which the bank alone does not reach.
+            session.run("UPDATE archive SET digest = digest WHERE id <= 16")
+            return False
 
     until("a new session is relayed", is_relayed)
 

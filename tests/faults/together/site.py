@@ -23,16 +23,17 @@ OTHER = dict(zip(DATABASES, reversed(DATABASES)))
 SETTINGS = {"pgaudit.log": "write, ddl, role", "flaredb.session_relay": "on", "flaredb.branch_fill_delay": "-1"}
 # A branch copies a table of this size only as it is touched.
 ARCHIVE_ROWS = 5000
-# Together they stay above the 20 accesses a second from which PD gives a database a home for relayed sessions.
+# A probe needs only one transfer, tick or deletion, and each costs several Raft entries. So the pace is slow.
 WRITERS = 2
-TRANSFER_PAUSE_SECONDS = 1.5
+TRANSFER_PAUSE_SECONDS = 4
 SLOT_PAUSE_SECONDS = 3
+JOB_INTERVAL_SECONDS = 6
 
 SCHEMA = [
     "CREATE EXTENSION pg_stat_statements",
     "CREATE TABLE ticks (at timestamptz PRIMARY KEY DEFAULT clock_timestamp())",
-    """CREATE TABLE expiring (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), at timestamptz DEFAULT now())
-        WITH (ttl_expiration_expression = 'at', ttl_job_interval = '3s')""",
+    f"""CREATE TABLE expiring (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), at timestamptz DEFAULT now())
+        WITH (ttl_expiration_expression = 'at', ttl_job_interval = '{JOB_INTERVAL_SECONDS}s')""",
     "CREATE TABLE promises (gid text PRIMARY KEY)",
     "CREATE TABLE notes (note text)",
     "GRANT INSERT ON notes TO tenant",
@@ -142,8 +143,8 @@ class Site:
 
     def connect_services(self, database):
         with Session(self.source, "postgres") as session:
-            job = "SELECT cron.schedule_in_database(%s, '3 seconds', 'INSERT INTO ticks DEFAULT VALUES', %s)"
-            session.insist(job, f"tick_{database}", database)
+            job = "SELECT cron.schedule_in_database(%s, %s, 'INSERT INTO ticks DEFAULT VALUES', %s)"
+            session.insist(job, f"tick_{database}", f"{JOB_INTERVAL_SECONDS} seconds", database)
 
         # A slot of its own making would stay behind if CREATE SUBSCRIPTION met a setback.
         with Session(self.source, OTHER[database]) as session:
