@@ -27,11 +27,11 @@ impl Hangups {
 
 /// Opens the node's audit log and certificates again. What cannot be opened stays as it was.
 pub fn reopen_files(server: &Server, audit_log: &AuditWriter) {
+    tracing::info!("SIGHUP: the audit log and the certificates are opened again");
     if let Err(error) = audit_log.reopen() {
         tracing::error!(error = format!("{error:#}"), "the audit log stays in the file that it had");
     }
     for tls in server.tls.iter().chain(&server.sql_listener.config().tls) {
         tls.reload();
     }
-    tracing::info!("SIGHUP: the audit log and the certificates were opened again");
 }
