@@ -163,8 +163,8 @@ pub struct SecurityOptions {
     #[arg(long, value_name = "COMMAND")]
     pub encryption_key_command: Option<String>,
     /// Lets this node join a cluster with encrypted nodes, although it has no key and stores rows in plain text.
-    #[arg(long)]
-    pub allow_unencrypted: bool,
+    #[arg(long, num_args = 0..=1, default_missing_value = "true")]
+    pub allow_unencrypted: Option<bool>,
     /// A shell command that prints the key for a backup schedule that was set with --key-from-nodes.
     #[arg(long, value_name = "COMMAND")]
     pub backup_key_command: Option<String>,
@@ -233,7 +233,7 @@ impl Security {
             .context("--encryption-key-file and --encryption-key-command")?;
         let encryption = match master_key {
             Some(_) => proto::wire::StoreEncryption::On,
-            None if options.allow_unencrypted => proto::wire::StoreEncryption::Waived,
+            None if options.allow_unencrypted == Some(true) => proto::wire::StoreEncryption::Waived,
             None => proto::wire::StoreEncryption::Off,
         };
 
