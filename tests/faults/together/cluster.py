@@ -2,10 +2,12 @@
 
 import json
 import socket
+import ssl
+import urllib.request
 
 import psycopg
 
-from tests.faults.together.patience import exit_status, insist, require, until
+from tests.faults.together.patience import Setback, exit_status, insist, require, until
 from tests.harness.encryption import EncryptedFlareDB
 from tests.harness.servers import DurableFlareDB
 
@@ -104,6 +106,18 @@ class Cluster(EncryptedFlareDB, DurableFlareDB):
             return max((store["id"] for store in self.members().values() if store["address"] == address), default=None)
 
         return until(f"PD lists node {n + 1}", find)
+
+    def metric(self, n, series):
+        """The value of a node's metric, which is named with its labels. It is 0 if the node does not report it."""
+        tls = ssl.create_default_context(cafile=self.certs / "ca.crt")
+        tls.load_cert_chain(self.certs / "client.admin.crt", self.certs / "client.admin.key")
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+        try:
+            with direct.open(f"https://127.0.0.1:{self.http[n]}/metrics", timeout=20) as response:
+                lines = response.read().decode().splitlines()
+        except OSError as error:
+            raise Setback(f"/metrics: {error}") from None
+        return sum(float(line.split()[-1]) for line in lines if line.startswith(f"{series} "))
 
     def conninfo(self, database, nodes, **options):
         settings = {

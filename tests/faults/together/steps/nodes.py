@@ -118,7 +118,11 @@ def replace_node(turn):
         if lost_store in source.members():
             source.call("ctl store remove", lost_store, "--timeout", "1min")
 
-    insist("the lost store is removed", remove_lost_store)
+    # A binary that counts the replicas to rebuild needs no command for that.
+    if "replicas_to_rebuild" in insist("the status is read", lambda: source.ctl("cluster", "status")):
+        until("PD removes the lost store", lambda: lost_store not in source.members())
+    else:
+        insist("the lost store is removed", remove_lost_store)
     wait_for_replicas(source)
     source.wait_for_node(n)
 

@@ -11,7 +11,6 @@ OF_CLUSTER = {
     "flaredb.max_slot_keep_time": ("'2h'", ()),
     "flaredb.session_relay": ("off", {"relay"}),
     "flaredb.split_size": ("'1MB'", ()),
-    "flaredb.verify_every": ("'1s'", ()),
     "cron.launch_active_jobs": ("off", {"cron"}),
     "cron.timezone": ("'Asia/Kolkata'", ()),
     "max_prepared_transactions": ("500", ()),
@@ -72,6 +71,20 @@ def session_settings(turn):
         turn.sql.run(f"SET {name} = {OF_SESSION[name]}")
         turn.sql.expect("SELECT count(DISTINCT digest) FROM archive", ARCHIVE_ROWS)
     require(int(turn.sql.value("SHOW flaredb.planner_runs")) > 0, "the node has counted no plan")
+
+
+@step("flaredb.verify_every", name="flaredb.verify_every")
+def verify_in_background(turn):
+    def comparisons():
+        return turn.source.metric(turn.source.pd_leader(), 'flaredb_verify_regions_total{outcome="equal"}')
+
+    turn.sql.run("ALTER SYSTEM SET flaredb.verify_every = '1s'")
+    before = comparisons()
+    # The count is another after a change of PD.
+    until("PD compares the replicas of a region", lambda: comparisons() not in (0, before))
+    yield
+
+    put_back(turn.sql, "flaredb.verify_every")
 
 
 @step("flaredb.branch_fill_delay")
