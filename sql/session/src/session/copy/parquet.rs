@@ -118,10 +118,8 @@ impl Session {
         let outcome = copy_in.load_files_from_url(url, self).await;
         outcome.map_err(|error| error.with_place(format!("COPY {}", copy_in.target.table.name)))?;
 
-        if single {
-            if self.transaction.check_schema_current(&self.catalog).is_err() {
-                self.recheck_schema().await?;
-            }
+        if single && self.transaction.check_schema_current(&self.catalog).is_err() {
+            self.recheck_schema().await?;
         }
         Ok(copy_in.row_count)
     }
