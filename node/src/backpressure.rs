@@ -2,7 +2,8 @@
 //!
 //! Each bulk write checks its region's size. Above the split size, PD hears of the region at once, and the split runs
 //! while the load goes on. From one and a half times that size, counting the writes in flight, a write waits for the
-//! split. That leaves room below three times the size for the memtables, which no estimate includes.
+//! split. That leaves room below three times the size for the memtables, which no estimate includes. RocksDB does
+//! not limit their number, so a write also waits while flushes are behind.
 //!
 //! PD also hears of a load that appends. It cuts the region ahead of such a load, and moves the new part while it is small.
 //!
@@ -26,6 +27,8 @@ use crate::region_size::RegionSizes;
 const BULK_BYTES: u64 = 32 << 10;
 /// A prewrite with fewer keys is no bulk write, unless it is a spill. No split helps a single large row.
 const BULK_KEYS: usize = 512;
+/// A healthy family flushes one memtable while it fills the next.
+const MAX_IMMUTABLE_MEMTABLES: u64 = 1;
 /// The interval between the checks of a waiting write, in ms.
 const POLL_MS: u64 = 10;
 /// The longest wait of one write, in ms.
@@ -71,12 +74,15 @@ impl Backpressure {
         let start = clock.now();
         let wait_max_ms = WAIT_MAX_MS.min(header.deadline_ms / 2);
         loop {
+            // In this order, a memtable that is flushed meanwhile is not missed.
+            let are_flushes_behind = self.engine.backlog().ok()?.immutable_memtables > MAX_IMMUTABLE_MEMTABLES;
             let size = self.region_and_bytes(header)?.1;
             let wait_ms = clock.now().since(start).as_millis() as u64;
             {
                 let mut in_flight = self.bytes_in_flight.lock();
                 let size = size + in_flight.get(&region).unwrap_or(&0);
-                if size <= self.sizes.split_bytes() / 2 * 3 || wait_ms >= wait_max_ms {
+                let has_room = size <= self.sizes.split_bytes() / 2 * 3 && !are_flushes_behind;
+                if has_room || wait_ms >= wait_max_ms {
                     *in_flight.entry(region).or_default() += bytes;
                     header.deadline_ms -= wait_ms.min(wait_max_ms);
                     return Some(WritePermit { owner: self, region, bytes });

@@ -158,6 +158,11 @@ fn size_estimates_grow_with_writes(engine: &dyn Engine) {
         let key = Bytes::from(vec![b'k', i]);
         write_ops(engine, vec![WriteOp::Put(Cf::Data, key, value.clone())]);
     }
+
+    // Estimates are of files, and no write waits for a flush.
+    while engine.backlog().unwrap().immutable_memtables > 0 {
+        std::hint::spin_loop();
+    }
     assert!(engine.approximate_size(b"k", b"l").unwrap() > engine.approximate_size(b"x", b"").unwrap());
 }
 
