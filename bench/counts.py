@@ -23,7 +23,7 @@ from tests.harness.checks import Checks
 
 HISTORY = pathlib.Path(__file__).with_name("history.csv")
 ROUND_TRIPS = "tests/sim/tests/it/round_trips"
-# Two runs of one build differ by about 1 %.
+# Wider than the limit of `instructions`, because the two counts come from different runs.
 INSTRUCTION_LIMIT = 1.03
 # Idle work is only estimated. Above this share, its error could hide a slowdown.
 MAX_IDLE_SHARE = 0.1
