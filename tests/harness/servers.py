@@ -132,15 +132,22 @@ class FlareDB:
         self.founders = self.reached_at()
 
         self.processes = [self.start(n) for n in range(self.count)]
-        self.wait_for_all_nodes()
-
-        if self.pinned:
-            # The clients' node leads all regions, like PostgreSQL's single primary.
-            leader = self.store(0)
-            self.freeze_placement()
-            for region in self.ctl("region", "list"):
-                self.lead(region["id"], leader)
+        try:
+            self.wait_for_all_nodes()
+            if self.pinned:
+                self.pin()
+        except BaseException:
+            # Python calls `__exit__` only after `__enter__` has returned.
+            self.kill(*range(self.count))
+            raise
         return self
+
+    def pin(self) -> None:
+        """Makes the clients' node lead all regions, like PostgreSQL's single primary."""
+        leader = self.store(0)
+        self.freeze_placement()
+        for region in self.ctl("region", "list"):
+            self.lead(region["id"], leader)
 
     def reached_at(self) -> list[int]:
         """The ports at which the founding nodes reach each other."""
