@@ -137,13 +137,13 @@ impl Server {
     /// Opens the data directory and the ports, without joining a cluster yet. Must be called on a tokio runtime.
     pub async fn open(mut settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
         let tls = node_tls(&settings)?;
-        let sql_listener = sql_listener(&settings, tls.as_ref())?;
+        let tasks = Tasks::default();
+        let sql_listener = sql_listener(&settings, tls.as_ref(), &tasks)?;
         let data_dir =
             Arc::new(DataDir::open(&settings.data_dir, &settings.build, settings.security.master_key.as_ref())?);
         let engines = query_engines(&settings, &data_dir)?;
         let ports = Listeners::bind(&mut settings).await?;
 
-        let tasks = Tasks::default();
         let routes = Arc::new(Routes::to(protection::callees(&settings)));
         let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
         let storage =
@@ -474,21 +474,26 @@ fn share_cpu(gateway: &Gateway) -> futures::future::BoxFuture<'static, ()> {
 }
 
 /// Creates the state of the SQL port. It shares the node's certificate, unless it has one of its own.
-fn sql_listener(settings: &NodeSettings, node_tls: Option<&Arc<Tls>>) -> anyhow::Result<Arc<SqlListener>> {
+fn sql_listener(
+    settings: &NodeSettings,
+    node_tls: Option<&Arc<Tls>>,
+    tasks: &Tasks,
+) -> anyhow::Result<Arc<SqlListener>> {
     let tls = if settings.security.sql_tls == settings.security.node_tls {
         node_tls.cloned()
     } else {
         settings.security.sql_tls.clone().map(Tls::open).transpose().context("TLS for --sql-listen")?
     };
 
-    Ok(SqlListener::new(ListenerConfig {
+    let config = ListenerConfig {
         max_connections: settings.max_connections,
         reserved_connections: reserved_connections(settings),
         startup_deadline: preauth_limit::DEADLINE,
         tls,
         tls_required: settings.security.sql_tls_required,
         message_bytes: settings.memory.messages(),
-    }))
+    };
+    Ok(SqlListener::new(config, tasks.clone()))
 }
 
 /// Fails if the data directory knows another store. As a single node it would let clients into that cluster without a

@@ -152,14 +152,14 @@ impl Default for Counters {
 
 impl SqlListener {
     /// Creates the port. It accepts nothing before [`SqlListener::serve`], and starts no session before `gateway` is
-    /// set.
-    pub fn new(config: ListenerConfig) -> Arc<Self> {
+    /// set. Its standing tasks run among `node_tasks`, and its connections apart from them.
+    pub fn new(config: ListenerConfig, node_tasks: Tasks) -> Arc<Self> {
         Arc::new(SqlListener {
             sql_node: OnceLock::new(),
             relay: SessionRelay::default(),
             large_message_memory: MessageBudget::new(config.message_bytes),
             session_permits: Arc::new(Semaphore::new(config.max_connections)),
-            authenticator: Authenticator::default(),
+            authenticator: Authenticator::new(node_tasks),
             phase: watch::Sender::new(Phase::Serving),
             tasks: Tasks::default(),
             counters: Counters::default(),

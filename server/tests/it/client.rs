@@ -6,6 +6,7 @@ use bytes::{BufMut, BytesMut};
 use columnar::{Engine, Limits, RowScan};
 use gateway::{Gateway, config::GatewayConfig};
 use kv::local::LocalKv;
+use platform::clock::Tasks;
 use sql_port::{ListenerConfig, SqlListener};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -77,7 +78,7 @@ impl Port {
             reserved_connections: config.reserved_connections,
             trust: gateway::login::Trust::Everybody,
         });
-        let sql_listener = SqlListener::new(config);
+        let sql_listener = SqlListener::new(config, Tasks::default());
         sql_listener.sql_node.set(sql_node).map_err(drop).expect("set once");
         #[allow(clippy::disallowed_methods, reason = "a real port on a real runtime")]
         tokio::spawn(sql_listener.clone().serve(listener));

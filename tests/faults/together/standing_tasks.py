@@ -76,12 +76,13 @@ EXEMPT = {
         "temporary tables",
         "transaction id issuers",
     ),
-    "It serves clients that this program lacks: a browser, Flight SQL and the KV service.": (
+    "It serves clients that this program lacks: a browser, Flight SQL, the KV service and logins by token.": (
         "console collector",
         "console samples",
         "console snapshots",
         "eventual writes",
         "Flight SQL port",
+        "keys of token issuers",
     ),
     "It is no task, but the count of the failures of one-time work.": ("short tasks",),
 }

@@ -1,6 +1,6 @@
 //! Fetches and caches the public keys of token issuers.
 //!
-//! Each issuer has at most one fetch at a time, in a task of its own. A timer starts one, so that a withdrawn key stops
+//! Each issuer has at most one fetch at a time, in a standing task. A timer starts one, so that a withdrawn key stops
 //! working and no login waits for that. A token with an unknown key id starts one too, at a limited rate. A failed fetch
 //! keeps the known keys, so their tokens work while the issuer is down.
 //!
@@ -9,7 +9,7 @@
 use std::{collections::HashMap, error::Error, time::Duration};
 
 use gateway::login::provider::{DISCOVERY_PATH, is_protected_url};
-use kv::{Clock, Instant};
+use kv::{Clock, Instant, Supervise};
 use parking_lot::Mutex;
 use platform::clock::{SystemClock, Tasks, on_thread};
 use serde_json::Value;
@@ -33,7 +33,6 @@ const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 type FetchError = Box<dyn Error + Send + Sync>;
 
 /// The keys of the issuers that login rules have named, by the issuer's URL.
-#[derive(Default)]
 pub(super) struct Issuers<C = SystemClock> {
     key_sets: Mutex<HashMap<String, watch::Sender<KeySet>>>,
     tasks: Tasks,
@@ -99,12 +98,16 @@ impl KeySet {
 }
 
 impl<C: Clock + Clone> Issuers<C> {
+    /// Creates an empty cache, whose fetches run among `tasks`.
+    pub fn new(tasks: Tasks, clock: C) -> Self {
+        Issuers { key_sets: Mutex::default(), tasks, clock }
+    }
+
     /// Returns the keys of `issuer` that may have signed a token with `key_id`.
     pub async fn keys(&self, issuer: &str, key_id: Option<&str>) -> Result<Vec<PublicKey>, Failure> {
         let key_set = self.key_set(issuer);
         if key_set.send_if_modified(|set| set.claim_fetch(key_id, self.clock.now())) {
-            self.tasks
-                .run("fetch of an issuer's keys", refresh(issuer.to_owned(), key_set.clone(), self.clock.clone()));
+            self.start_refresh(issuer.to_owned(), key_set.clone());
         }
 
         if !key_set.borrow().suffices(key_id, self.clock.now()) {
@@ -112,6 +115,13 @@ impl<C: Clock + Clone> Issuers<C> {
             let _ = key_set.subscribe().wait_for(|set| !set.is_fetching).await;
         }
         key_set.borrow().keys_with_id(key_id)
+    }
+
+    /// Logins wait for the claimed fetch, so it must end also after a panic. A restart repeats it.
+    fn start_refresh(&self, issuer: String, key_set: watch::Sender<KeySet>) {
+        let clock = self.clock.clone();
+        let start = move || refresh(issuer.clone(), key_set.clone(), clock.clone());
+        self.tasks.spawn_restartable("keys of token issuers", start);
     }
 
     fn key_set(&self, issuer: &str) -> watch::Sender<KeySet> {
@@ -188,6 +198,11 @@ async fn fetch_json(client: &reqwest::Client, url: &str) -> Result<Value, FetchE
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    };
+
     use futures::{FutureExt, future::BoxFuture};
     use kv::MonotonicClock;
     use serde_json::json;
@@ -200,18 +215,22 @@ mod tests {
 
     /// A clock that only the test moves.
     #[derive(Clone, Default)]
-    struct ManualClock(watch::Sender<Instant>);
+    struct ManualClock {
+        time: watch::Sender<Instant>,
+        panics_once: Arc<AtomicBool>,
+    }
 
     impl MonotonicClock for ManualClock {
         fn now(&self) -> Instant {
-            *self.0.borrow()
+            assert!(!self.panics_once.swap(false, Ordering::Relaxed), "a planted panic");
+            *self.time.borrow()
         }
     }
 
     impl Clock for ManualClock {
         fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
             let end = self.now() + duration;
-            let mut times = self.0.subscribe();
+            let mut times = self.time.subscribe();
             async move { while *times.borrow_and_update() < end && times.changed().await.is_ok() {} }.boxed()
         }
 
@@ -238,18 +257,36 @@ mod tests {
     async fn the_timer_drops_a_withdrawn_key_without_a_login() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = format!("http://{}", listener.local_addr().unwrap());
-        let issuers = Issuers::<ManualClock>::default();
+        let issuers = Issuers::new(Tasks::default(), ManualClock::default());
         let count_keys = async |id: &str| issuers.keys(&issuer, Some(id)).await.ok().map(|keys| keys.len());
         let (count, ()) = tokio::join!(count_keys("first"), serve_fetch(&listener, &issuer, "first"));
         assert_eq!(count, Some(1));
 
         for (withdrawn, new) in [("first", "second"), ("second", "third")] {
-            issuers.clock.0.send_modify(|now| *now = *now + Duration::from_secs(4 * 60));
+            issuers.clock.time.send_modify(|now| *now = *now + Duration::from_secs(4 * 60));
             serve_fetch(&listener, &issuer, new).await;
 
             assert_eq!(count_keys(new).await, Some(1));
             assert_eq!(count_keys(withdrawn).await, Some(0));
         }
+    }
+
+    #[tokio::test]
+    async fn a_login_outlasts_a_panic_of_its_fetch() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let issuer = format!("http://{}", listener.local_addr().unwrap());
+        let issuers = Issuers::new(Tasks::default(), ManualClock::default());
+
+        let serve_twice = async {
+            serve_fetch(&listener, &issuer, "first").await;
+            // The fetch reads the clock before it marks itself as ended.
+            issuers.clock.panics_once.store(true, Ordering::Relaxed);
+            serve_fetch(&listener, &issuer, "first").await;
+        };
+        let (keys, ()) = tokio::join!(issuers.keys(&issuer, Some("first")), serve_twice);
+
+        assert_eq!(keys.ok().map(|keys| keys.len()), Some(1));
+        assert!(issuers.tasks.standing().statuses().iter().any(|status| status.failures == 1));
     }
 
     #[test]

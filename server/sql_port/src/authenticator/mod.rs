@@ -23,14 +23,13 @@ use futures::FutureExt;
 use gateway::login::{ExternalCredential, LoginRequest, RequiredCredential, provider::Provider, throttle::Throttle};
 use kv::{Clock, MonotonicClock};
 use parking_lot::Mutex;
-use platform::clock::SystemClock;
+use platform::clock::{SystemClock, Tasks};
 use tokio::sync::Semaphore;
 
 use self::{issuers::Issuers, verdict::Failure};
 use crate::password;
 
 /// A node's state for checking passwords and tokens.
-#[derive(Default)]
 pub struct Authenticator {
     throttle: Mutex<Throttle>,
     issuers: Issuers,
@@ -86,6 +85,11 @@ pub(crate) fn certificate_identity(request: &LoginRequest<'_>) -> Option<String>
 }
 
 impl Authenticator {
+    /// Creates the state. The keys of token issuers are fetched among `node_tasks`.
+    pub(crate) fn new(node_tasks: Tasks) -> Self {
+        Authenticator { throttle: Mutex::default(), issuers: Issuers::new(node_tasks, SystemClock) }
+    }
+
     /// Checks what the client has sent as its password, and returns its SYSTEM_USER. `permits` limits the number of
     /// passwords that are hashed at once. `now_us` is cluster time, in microseconds since 1970 UTC.
     pub async fn check_password(

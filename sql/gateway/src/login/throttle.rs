@@ -7,14 +7,12 @@
 use core::net::IpAddr;
 use std::{num::NonZeroUsize, time::Duration};
 
-use kv::Instant;
+use kv::{Backoff, Instant};
 use lru::LruCache;
 use sha2::{Digest, Sha256};
 
-/// The pause after the first failure. It doubles with each further failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// Maximum number of doublings: the longest pause is 3.2 s.
-const DOUBLINGS: u32 = 6;
+/// The pauses after the first failure and after each further one.
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(3200));
 /// The longest delay of a login attempt. One that would wait longer is refused, even with the right password. Must be
 /// shorter than the login timeout.
 const LONGEST_WAIT: Duration = Duration::from_secs(8);
@@ -42,7 +40,7 @@ impl Throttle {
         let (failures, next) = entry.unwrap_or((0, now));
         let wait = Some(next.since(now)).filter(|wait| *wait <= LONGEST_WAIT)?;
         if !succeeded {
-            self.0.put(key, ((failures + 1).min(DOUBLINGS), now + wait + FIRST_PAUSE * (1 << failures)));
+            self.0.put(key, (failures.saturating_add(1), now + wait + PAUSES.pause_after(failures)));
         }
         Some(wait)
     }

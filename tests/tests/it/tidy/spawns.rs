@@ -47,7 +47,6 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("server/platform/src/clock.rs", 3, "the caller's task"),
     ("server/platform/src/key_source.rs", 2, "a key command"),
     ("server/platform/src/resolver.rs", 1, "a name lookup"),
-    ("server/sql_port/src/authenticator/issuers.rs", 1, "a fetch of keys"),
     ("server/sql_port/src/keepalive.rs", 1, "a connection"),
     ("server/sql_port/src/listener.rs", 2, "a connection"),
     ("server/src/http.rs", 1, "a connection"),
@@ -108,6 +107,7 @@ fn standing_tasks_are_supervised() {
 #[test]
 fn pauses_double_through_backoff() {
     let doubling = Regex::new(r"(pause|backoff|delay)\w* \*=? 2\b|\b2 \* (self\.)?\w*(pause|backoff|delay)\b").unwrap();
-    let files = product_files().filter(|file| doubling.is_match(&file.code()));
+    let shifting = Regex::new(r"(?i)(pause|backoff|delay)\w* \* \(1 <<").unwrap();
+    let files = product_files().filter(|file| doubling.is_match(&file.code()) || shifting.is_match(&file.code()));
     none("use `kv::Backoff`", files.map(|file| file.path).collect());
 }
