@@ -243,7 +243,30 @@ fn write_again(path: &Path, range: Range<u64>) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::UNIX_EPOCH;
+
     use super::*;
+
+    /// No sync can fail here, so the time of a file's last change tells whether it was written.
+    #[test]
+    fn recovery_writes_a_file_again_only_if_its_end_was_not_synced() {
+        let directory = tempfile::tempdir().unwrap();
+        let ledger = SyncLedger::open(&directory.path().join("SYNCED")).unwrap();
+        let path = directory.path().join("1.raftlog");
+        let records = Vec::from_iter((0..=250_u8).cycle().take(2 * REWRITE_BYTES + 100));
+        fs::write(&path, &records).unwrap();
+
+        let file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
+        ledger.record_synced_prefix(&path, &file, 10).unwrap();
+        for has_unsynced_end in [true, false] {
+            file.set_modified(UNIX_EPOCH).unwrap();
+            record_recovered_files(&ledger, directory.path()).unwrap();
+
+            assert_eq!(file.metadata().unwrap().modified().unwrap() != UNIX_EPOCH, has_unsynced_end);
+            assert_eq!(ledger.synced_bytes(&path), records.len() as u64);
+            assert!(fs::read(&path).unwrap() == records, "the records have changed");
+        }
+    }
 
     #[test]
     fn recovery_cuts_no_file_that_it_could_not_read() {

@@ -45,3 +45,15 @@ pub(super) fn violation(reason: impl Display) -> SqlError {
 pub(super) fn internal(error: impl Display) -> SqlError {
     SqlError::internal(error.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_has_no_status_that_drivers_retry() {
+        let status = of(SqlError::new(SqlState::TRANSACTION_RESOLUTION_UNKNOWN, "the outcome is unknown"));
+        assert_eq!(status.code(), Code::Unknown);
+        assert_eq!(status.message(), "the outcome is unknown (SQLSTATE 08007)");
+    }
+}

@@ -29,10 +29,13 @@ async fn faults(node: &Arc<SqlNode>) -> Vec<String> {
 
 /// Does what `backup schedule set` does in release 0.2: derives the summary of `postgres` from the cluster part alone.
 async fn damage(node: &SqlNode) {
+    commit(node, &CatalogChanges { database: NONE, renews_summary: true, ..CatalogChanges::default() }).await;
+}
+
+async fn commit(node: &SqlNode, changes: &CatalogChanges) {
     let gateway = node.gateway();
     let txn = gateway.client().begin().await.expect("a transaction");
-    let changes = CatalogChanges { database: NONE, renews_summary: true, ..CatalogChanges::default() };
-    let version = gateway.write_catalog(&txn, &changes, None).await.expect("the change fits");
+    let version = gateway.write_catalog(&txn, changes, None).await.expect("the change fits");
     store::commit(&txn).await.expect("the change is committed");
     gateway.publish(version).await.expect("the change is published");
 }
@@ -46,6 +49,11 @@ async fn a_damaged_summary_is_found_and_repaired() {
         rows(&mut session, statement).await.expect(statement);
     }
     assert!(faults(&node).await.is_empty());
+
+    // A backup schedule is set with a change that belongs to no database.
+    commit(&node, &CatalogChanges::default()).await;
+    assert!(faults(&node).await.is_empty());
+    assert!(node.gateway().known_catalog().database_has(FIRST, Feature::Subscriptions));
 
     damage(&node).await;
     let expected = ["subscriptions", "pg_cron", "pg_stat_statements"].map(|part| format!("postgres summary {part}"));
