@@ -40,6 +40,7 @@ NEW_CLUSTER_VERSION = 10
 GATED_STATEMENT = "CREATE TABLE IF NOT EXISTS flaredb_upgrade_test (k int)"
 NOT_FINALIZED = "55000"
 # What a client may see while nodes restart. "connection" stands for errors without an SQLSTATE.
+# Release 0.2 reports an unknown outcome as 40003.
 ALLOWED_ERRORS = {"connection", "57P01", "57P03", "40001", "40003", "08007"}
 # The time under load after each restart.
 PAUSE_SECONDS = 2
