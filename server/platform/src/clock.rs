@@ -1,10 +1,6 @@
 //! The only place that reads clocks and starts tasks.
 
-use std::{
-    panic::AssertUnwindSafe,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use kv::supervisor::{Supervisor, TaskRegistry};
@@ -36,10 +32,22 @@ impl MonotonicClock for SystemClock {
 
     fn lease_time(&self) -> LeaseTime {
         static PAUSES: PauseDetector = PauseDetector::new();
-        #[allow(clippy::disallowed_methods)] // The lint directs all other code to this implementation.
-        let wall = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        PAUSES.read(&wall, &|| self.now())
+        PAUSES.read_with_rtc(&rtc_seconds, &wall_time, &|| self.now())
     }
+}
+
+/// Returns the time since 1970. Each check of a lease reads it, and `SystemTime` takes several times the instructions.
+#[expect(unsafe_code)]
+fn wall_time() -> Duration {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `time` is valid for the write. The call cannot fail, because every kernel has this clock.
+    unsafe { libc::clock_gettime(libc::CLOCK_REALTIME, &raw mut time) };
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// Reads the machine's real-time clock, if it has one. Unlike `/dev/rtc0`, this file is open to all users.
+fn rtc_seconds() -> Option<u64> {
+    std::fs::read_to_string("/sys/class/rtc/rtc0/since_epoch").ok()?.trim().parse().ok()
 }
 
 impl kv::Clock for SystemClock {
@@ -51,9 +59,7 @@ impl kv::Clock for SystemClock {
         self.wall_us() / 1000
     }
     fn wall_us(&self) -> u64 {
-        #[allow(clippy::disallowed_methods)] // The lint directs all other code to this implementation.
-        let now = SystemTime::now();
-        now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_micros() as u64)
+        wall_time().as_micros() as u64
     }
     fn machine_boot_id(&self) -> Option<String> {
         let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
