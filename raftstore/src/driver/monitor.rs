@@ -17,11 +17,13 @@ use super::{Drivers, ThreadJoinGuard};
 use crate::{
     Event, Instant, MonotonicClock, StoreHandle,
     debt::{Backlog, BacklogRater, LARGE_WRITES_STOP_DEBT, Rating},
-    engine::Engine,
+    engine::{Engine, EngineBacklog},
 };
 
 /// The interval between measurements. The fastest writer fills less than a memtable meanwhile.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between readings of an idle engine's backlog. Ingestions and compactions change it without a write.
+const IDLE_ENGINE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tells other threads for how long one thread's current call has been running.
 #[derive(Default)]
@@ -75,6 +77,24 @@ impl MonitorThread {
     }
 }
 
+/// A reading of the state engine's backlog. These readings are most of the monitor's work, so it repeats few in vain.
+#[derive(Clone, Copy, Default)]
+struct EngineReading {
+    backlog: EngineBacklog,
+    write_sequence: Option<u64>,
+    taken_at: Instant,
+}
+
+impl EngineReading {
+    /// Returns whether the engine had nothing to flush, and has taken no write since this recent reading.
+    fn is_current(&self, now: Instant, write_sequence: Option<u64>) -> bool {
+        write_sequence.is_some()
+            && write_sequence == self.write_sequence
+            && self.backlog.immutable_memtables == 0
+            && now.since(self.taken_at) < IDLE_ENGINE_INTERVAL
+    }
+}
+
 struct Monitor {
     engine: Arc<dyn Engine>,
     clock: Arc<dyn MonotonicClock>,
@@ -87,10 +107,18 @@ impl Monitor {
         let mut rater = BacklogRater::default();
         let mut measured_at = self.clock.now();
         let mut reported_debt = 0;
+        let mut reading = EngineReading::default();
         while stop_receiver.recv_timeout(MEASURE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let now = self.clock.now();
             let elapsed = now.since(std::mem::replace(&mut measured_at, now));
-            let rating = rater.rate(elapsed, &self.measure(now)?);
+            let write_sequence = self.engine.write_sequence();
+            if reported_debt > 0 || !reading.is_current(now, write_sequence) {
+                let backlog =
+                    self.engine.backlog().map_err(|e| format!("reading the state's properties failed: {e}"))?;
+                reading = EngineReading { backlog, write_sequence, taken_at: now };
+            }
+
+            let rating = rater.rate(elapsed, &self.measure(now, reading.backlog));
             self.publish(&rating, reported_debt);
 
             if rating.debt() != reported_debt {
@@ -104,16 +132,16 @@ impl Monitor {
         Ok(())
     }
 
-    fn measure(&self, now: Instant) -> Result<Backlog, String> {
-        Ok(Backlog {
-            engine: self.engine.backlog().map_err(|e| format!("reading the state's properties failed: {e}"))?,
+    fn measure(&self, now: Instant, engine: EngineBacklog) -> Backlog {
+        Backlog {
+            engine,
             are_compactions_paused: self.engine.damage().is_set(),
             apply_bytes: self.work.apply_bytes.load(Ordering::Relaxed),
             apply_tasks: self.work.apply_tasks.load(Ordering::Relaxed),
             inline_apply_age: self.work.inline_apply.age(now),
             background_apply_age: self.work.background_apply.age(now),
             sync_age: self.work.sync.age(now),
-        })
+        }
     }
 
     /// Sets the metrics, and logs when large writes stop or go on.
@@ -131,5 +159,23 @@ impl Monitor {
         } else if was_stopped && !is_stopped {
             info!("the store takes large writes again");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_idle_engine_is_read_less_often() {
+        let at = |ms| Instant(Duration::from_millis(ms));
+        let idle = EngineReading { write_sequence: Some(7), ..EngineReading::default() };
+        assert!(idle.is_current(at(900), Some(7)));
+        assert!(!idle.is_current(at(1000), Some(7)));
+        assert!(!idle.is_current(at(100), Some(8)));
+        assert!(!EngineReading::default().is_current(at(100), None));
+
+        let backlog = EngineBacklog { immutable_memtables: 1, ..EngineBacklog::default() };
+        assert!(!EngineReading { backlog, ..idle }.is_current(at(100), Some(7)));
     }
 }

@@ -159,6 +159,10 @@ pub trait Engine: Send + Sync + 'static {
     fn backlog(&self) -> Result<EngineBacklog, EngineError> {
         Ok(EngineBacklog::default())
     }
+    /// Returns a number that grows with each write, if the engine has one. It costs far less than [`Engine::backlog`].
+    fn write_sequence(&self) -> Option<u64> {
+        None
+    }
     /// The engine's own statistics, for metrics. Those that cannot be read are left out.
     fn statistics(&self) -> Vec<Statistic> {
         Vec::new()

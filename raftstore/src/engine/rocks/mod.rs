@@ -620,6 +620,10 @@ impl Engine for RocksEngine {
         backlog::measure(&self.db, self.largest_memtable_bytes)
     }
 
+    fn write_sequence(&self) -> Option<u64> {
+        Some(self.db.latest_sequence_number())
+    }
+
     fn sync(&self) -> Result<(), EngineError> {
         match &self.sync_recorder {
             Some(ledger) => {
