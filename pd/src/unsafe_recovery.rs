@@ -20,11 +20,12 @@ use crate::{MetaError, MetaWrite, ids::Sequence, keys, tso::WINDOW_MS};
 pub const IDS_SKIPPED: u64 = 1 << 20;
 
 /// Returns the writes that repair PD's persisted records after the stores `lost` are gone for good. `durable` is the
-/// surviving replica's copy of those records. `largest_id` is the largest store, region or peer id seen anywhere, and
-/// `physical_ms` is the present physical part of timestamps.
+/// surviving replica's copy of those records, and the stores `surveyed` take part in the recovery. `largest_id` is the
+/// largest store, region or peer id seen anywhere, and `physical_ms` is the present physical part of timestamps.
 pub fn writes(
     durable: &BTreeMap<Bytes, Bytes>,
     lost: &[StoreId],
+    surveyed: &[StoreId],
     largest_id: u64,
     physical_ms: u64,
 ) -> Result<Vec<MetaWrite>, MetaError> {
@@ -52,9 +53,11 @@ pub fn writes(
 
     for (key, value) in durable.iter().filter(|(key, _)| keys::is_store(key)) {
         let store = wire::Store::decode(value.clone()).map_err(|e| corrupt(key, e.to_string()))?;
-        // A replaced store could otherwise return, with a history that the recovered regions do not share.
+        // A replaced store could otherwise return, with a history that the recovered regions do not share. A surveyed
+        // one must return, because regions may go on from its replicas.
+        let id = StoreId(store.id);
         let is_retired = store.state() == StoreState::Removed && !store.replaced_at.is_empty();
-        if is_retired || lost.contains(&StoreId(store.id)) {
+        if lost.contains(&id) || (is_retired && !surveyed.contains(&id)) {
             let removed = wire::Store { state: StoreState::Removed as i32, replaced_at: String::new(), ..store };
             writes.push((key.clone(), Some(removed.encode_to_vec().into())));
         }
@@ -81,7 +84,7 @@ mod tests {
         durable.insert(keys::window(), keys::encode_u64(1_000));
 
         let writes: BTreeMap<_, _> =
-            writes(&durable, &[StoreId(2), StoreId(9)], 77, 9_000).unwrap().into_iter().collect();
+            writes(&durable, &[StoreId(2), StoreId(9)], &[StoreId(1)], 77, 9_000).unwrap().into_iter().collect();
         let number = |key| keys::decode_u64(writes[&key].as_ref().unwrap()).unwrap();
         assert_eq!(number(keys::next_id(Sequence::Callers)), 500 + IDS_SKIPPED);
         assert_eq!(number(keys::next_id(Sequence::Cluster)), 77 + IDS_SKIPPED);
@@ -93,6 +96,21 @@ mod tests {
         assert_eq!(writes.len(), 5, "store 1 stays, store 9 was never there");
 
         durable.insert(keys::window(), Bytes::from_static(b"xx"));
-        assert!(super::writes(&durable, &[], 0, 0).is_err());
+        assert!(super::writes(&durable, &[], &[], 0, 0).is_err());
+    }
+
+    #[test]
+    fn a_retired_store_may_return_only_if_it_was_surveyed() {
+        let state = StoreState::Removed as i32;
+        let retired = wire::Store { id: 1, state, replaced_at: "n:1".into(), ..Default::default() };
+        let key = keys::store(StoreId(1));
+        let durable = BTreeMap::from([(key.clone(), Bytes::from(retired.encode_to_vec()))]);
+
+        for (surveyed, replaced_at) in [(StoreId(1), "n:1"), (StoreId(3), "")] {
+            let mut records = durable.clone();
+            let writes = writes(&durable, &[StoreId(2)], &[surveyed], 0, 0).unwrap();
+            records.extend(writes.into_iter().map(|(key, value)| (key, value.unwrap())));
+            assert_eq!(wire::Store::decode(records[&key].clone()).unwrap().replaced_at, replaced_at);
+        }
     }
 }

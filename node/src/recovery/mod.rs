@@ -299,7 +299,8 @@ fn pd_counter_writes(state: &dyn Snapshot, plan: &RecoveryPlan, physical_ms: u64
     }
 
     let lost: Vec<_> = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
-    let writes = pd::unsafe_recovery::writes(&durable, &lost, plan.largest_id, physical_ms);
+    let surveyed: Vec<_> = plan.sites.iter().map(|site| StoreId(site.store_id)).collect();
+    let writes = pd::unsafe_recovery::writes(&durable, &lost, &surveyed, plan.largest_id, physical_ms);
     let writes = writes.map_err(|e| EngineError::Corrupt(e.to_string()))?;
 
     let op = |(key, value): pd::MetaWrite| match value {
