@@ -88,6 +88,8 @@ pub struct NodeConfig {
     pub labels: BTreeMap<String, String>,
     /// The addresses of the cluster's initial members. A node that is not among them joins the running cluster.
     pub join: Vec<String>,
+    /// Whether the node was started without `--join`, so that `join` has only its own address.
+    pub is_single_node: bool,
     /// The number of user regions of a new cluster, 1 to [`record::MAX_USER_REGIONS`].
     pub user_regions: u32,
     /// A random UUID, which becomes the data directory's identity if the directory is still empty.
@@ -183,6 +185,8 @@ pub struct Node {
     stop_reason: watch::Sender<Option<String>>,
     /// Set when PD has answered a heartbeat of this process.
     has_reported: watch::Sender<bool>,
+    /// Set once it is logged that another cluster has a store at this node's address.
+    has_logged_other_cluster: AtomicBool,
 }
 
 /// The parts of a node that exist once it is in a cluster.
@@ -245,6 +249,7 @@ impl Node {
             stopping: Arc::default(),
             stop_reason: watch::Sender::new(None),
             has_reported: watch::Sender::new(false),
+            has_logged_other_cluster: AtomicBool::new(false),
         }))
     }
 
@@ -766,10 +771,7 @@ impl Node {
     /// Answers another node's request for this node's identity. Nodes send such probes to bootstrap or join a cluster, and
     /// to find PD.
     pub fn probe(&self, request: &ProbeRequest) -> ProbeResponse {
-        // A cluster that others have joined is no accident.
-        if let Some(reason) = self.membership.forgotten_cluster(request).filter(|_| self.book.stores().len() <= 1) {
-            self.stop_reason.send_replace(Some(reason));
-        }
+        self.heed_other_cluster(request);
 
         let mut answer = self.membership.probe(request);
         self.admission.answer_probe(request, &mut answer);
@@ -779,6 +781,24 @@ impl Node {
             stores: self.book.records(),
             pd_candidates: candidates.map(|store| store.0).collect(),
             ..answer
+        }
+    }
+
+    /// Stops this node if `request` shows that it has founded a cluster in the place of a wiped member of another.
+    fn heed_other_cluster(&self, request: &ProbeRequest) {
+        // A cluster that others have joined is no accident.
+        let reason = self.membership.forgotten_cluster(request).filter(|_| self.book.stores().len() <= 1);
+        let Some(reason) = reason else { return };
+
+        // Unrelated single nodes share the default address, and this one was there before the caller's cluster ran.
+        let is_unrelated = self.config.is_single_node && self.admission.is_directory_established();
+        if !is_unrelated {
+            self.stop_reason.send_replace(Some(reason));
+        } else if !self.has_logged_other_cluster.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                caller = request.address,
+                "another cluster has a store at this node's address. This node is no part of it, and goes on alone"
+            );
         }
     }
 

@@ -564,6 +564,7 @@ fn node_config(settings: &NodeSettings, location: proto::wire::DirectoryLocation
         http_address: settings.http_listen.to_string(),
         labels: settings.placement.labels.clone(),
         join: if settings.is_single_node() { vec![settings.advertise.clone()] } else { settings.join.clone() },
+        is_single_node: settings.is_single_node(),
         user_regions: settings.user_regions,
         fresh_uuid: Uuid::new_v4().into_bytes(),
         // The id is never 0, because every UUID has its version bits set.

@@ -141,7 +141,9 @@ impl Admission {
             let now = self.drivers.clock.now();
             settled_at.retain(|_, time| now.since(*time) < RENEWAL_INTERVAL);
             // A sole founder that was wiped must hear of its cluster before clients use the one that it has founded.
-            if let [sole_founder] = &self.join[..] {
+            if let [sole_founder] = &self.join[..]
+                && self.registry.lock().has_fallen_silent(now, sole_founder)
+            {
                 settled_at.remove(sole_founder);
             }
 

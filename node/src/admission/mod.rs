@@ -50,6 +50,8 @@ const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often the directory's generation advances. A copy that is younger than this may pass as current.
 const GENERATION_INTERVAL: Duration = Duration::from_secs(1);
+/// A directory beyond this generation has run for so long that each running peer has called its address.
+const ESTABLISHED_GENERATION: u64 = 10;
 
 /// The stamp of this process, which all its Raft traffic and heartbeats carry.
 #[derive(Debug, Default)]
@@ -137,6 +139,12 @@ impl Admission {
 
         let process = self.own_process.get()?.clone();
         Some(Incarnation { stamp: Some(self.membership.stamp().get()), ..process })
+    }
+
+    /// Returns whether the data directory has run for more than about ten seconds, in all its processes together.
+    pub(crate) fn is_directory_established(&self) -> bool {
+        let generation_at_start = self.record_at_start.lineage.last().map_or(0, |stamp| stamp.generation);
+        generation_at_start.max(self.membership.stamp().get().generation) > ESTABLISHED_GENERATION
     }
 
     /// Returns whether a message of `store` comes from its admitted process. A build without stamps is trusted.

@@ -79,6 +79,8 @@ struct StoreEntry {
     incumbent: Option<Incarnation>,
     /// When the incumbent's last message arrived; `None` if none has reached this process.
     heard_at: Option<Instant>,
+    /// Like `heard_at`, but without probes and their answers.
+    traffic_at: Option<Instant>,
     candidates: Vec<Candidate>,
 }
 
@@ -121,6 +123,14 @@ impl Registry {
         self.stores.values().filter_map(|entry| entry.incumbent.clone()).collect()
     }
 
+    /// Returns whether the admitted process at `address` has lately stopped sending. One that shares no region with
+    /// this store sends no beats, so it has none to stop.
+    pub(super) fn has_fallen_silent(&self, now: Instant, address: &str) -> bool {
+        let is_there = |entry: &&StoreEntry| entry.incumbent.as_ref().is_some_and(|process| process.address == address);
+        let traffic_at = self.stores.values().filter(is_there).filter_map(|entry| entry.traffic_at).max();
+        traffic_at.is_some_and(|time| (QUIET_TIME..SILENCE_LIMIT).contains(&now.since(time)))
+    }
+
     /// Returns the incumbents that are new since the last call.
     pub(super) fn take_new_incumbents(&mut self) -> Vec<Incarnation> {
         let stores = std::mem::take(&mut self.changed_stores);
@@ -153,16 +163,23 @@ impl Registry {
             });
         }
 
-        self.on_message(now, store, stamp);
+        self.hear(now, store, stamp);
         needs_check
     }
 
     /// Records a message of a process, and returns whether it is the store's incumbent.
     pub(super) fn on_message(&mut self, now: Instant, store: StoreId, stamp: IncarnationStamp) -> bool {
-        let Some(entry) = self.stores.get_mut(&store) else { return false };
+        let Some(entry) = self.hear(now, store, stamp) else { return false };
+        entry.traffic_at = Some(now);
+        true
+    }
+
+    /// Records any sign of life of a process. Returns the store's entry if the process is its incumbent.
+    fn hear(&mut self, now: Instant, store: StoreId, stamp: IncarnationStamp) -> Option<&mut StoreEntry> {
+        let entry = self.stores.get_mut(&store)?;
         if !entry.is_incumbent(stamp.incarnation) {
             if stamp.generation == 0 || entry.verdict(stamp.incarnation, self.planted) != AdmissionVerdict::Admitted {
-                return false;
+                return None;
             }
 
             // The other candidates were judged against the former incumbent.
@@ -176,7 +193,7 @@ impl Registry {
             newest.generation = newest.generation.max(stamp.generation);
         }
         entry.heard_at = Some(now);
-        true
+        Some(entry)
     }
 
     /// Returns the address to check for a candidate; `None` if it waits no more.
@@ -368,6 +385,18 @@ mod tests {
         assert!(registry.may_fence(STORE, 2));
         assert!(registry.on_message(at(2), STORE, stamp(2, 6)));
         assert!(!registry.on_message(at(3), STORE, stamp(1, 5)), "a delayed message");
+    }
+
+    #[test]
+    fn only_a_process_that_has_sent_lately_falls_silent() {
+        let mut registry = Registry::new(at(0), Vec::new(), Planted::Nothing);
+        registry.introduce(at(0), &process(stamp(1, 4), &[]));
+        assert!(!registry.has_fallen_silent(at(1_000), "host1:1"), "it has only answered a probe");
+
+        assert!(registry.on_message(at(1_000), STORE, stamp(1, 5)));
+        let silences = [1_400, 1_500, 11_000].map(|ms| registry.has_fallen_silent(at(ms), "host1:1"));
+        assert_eq!(silences, [false, true, false]);
+        assert!(!registry.has_fallen_silent(at(1_500), "host2:1"));
     }
 
     #[test]

@@ -20,7 +20,8 @@
 //!    never reuses its old peer ids, whose votes it has forgotten.
 //!
 //! A sole founder has nobody to ask, so after a wipe it does found again. The members of its former cluster keep calling
-//! its address, and the first call stops it.
+//! its address, and the first call stops it. A node without `--join` is stopped only while its directory is new: later
+//! it is taken for an unrelated one that has the same default address.
 //!
 //! `FoundingState` takes the other nodes' answers once per round, and returns the next step. It does no I/O:
 //! `Membership` probes, syncs and sends records. After its store has started, a node never takes part in a bootstrap
@@ -250,10 +251,10 @@ impl FoundingState {
 
         let caller = &request.address;
         Some(format!(
-            "{me} is a member of the running cluster {cluster_id:x}, but has lost its data directory, and must not found \
-             another cluster. Start it with its old directory, or with an empty one and --join {caller}. To run another \
-             cluster here, first remove the store at this address from that one with `flaredb ctl store remove`, or stop \
-             {caller} and its other nodes"
+            "the running cluster {cluster_id:x} has a member at {me}, with another data directory, so this node \
+             must not found another cluster there. If it is that member, start it with its old directory, or with an \
+             empty one and --join {caller}. If it is not, its data is intact: give it another address with --listen, \
+             or first remove the store at this address from that cluster with `flaredb ctl store remove`"
         ))
     }
 

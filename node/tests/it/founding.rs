@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use kv::Pd as _;
 use node::StartError;
+use proto::wire::{Incarnation, ProbeRequest};
 
-use crate::harness::{Disk, Host, Net, PATIENCE, ready, three};
+use crate::harness::{Disk, Host, Net, PATIENCE, ready, three, wait_for};
 
 fn reason(result: Result<Host, StartError>) -> String {
     result.err().expect("refused").to_string()
@@ -15,6 +17,30 @@ fn reason(result: Result<Host, StartError>) -> String {
 async fn one_address_founds_alone() {
     let host = Host::start(&Net::default(), "a", "a", Disk::default()).await.expect("starts");
     ready(&host).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_has_a_store_at_its_address_stops_only_a_new_single_node() {
+    let is_stopped_by_a_call = |host: &Host| {
+        let incarnation = Some(Incarnation { cluster_id: 2, store_id: 2, ..Incarnation::default() });
+        let call = ProbeRequest { address: "b".into(), member_address: "a".into(), incarnation, ..Default::default() };
+        host.node.probe(&call);
+        host.node.must_end().now_or_never().is_some()
+    };
+
+    let new = Host::start(&Net::default(), "a", "a", Disk::default()).await.expect("starts");
+    assert!(is_stopped_by_a_call(&new));
+    drop(new);
+
+    let established = Host::start(&Net::default(), "a", "a", Disk::default()).await.expect("starts");
+    let generation = || Some(established.node.probe(&ProbeRequest::default()).incarnation?.stamp?.generation);
+    for least in [5, 10] {
+        wait_for("a later generation", async || generation() > Some(least)).await;
+    }
+    assert!(!is_stopped_by_a_call(&established));
+
+    let starting = Host::open(&Net::default(), "a", "a", established.kill(), 0);
+    assert!(!is_stopped_by_a_call(&starting), "the directory's age outlasts its process");
 }
 
 #[tokio::test(flavor = "multi_thread")]

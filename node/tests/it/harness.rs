@@ -198,6 +198,7 @@ impl Host {
             http_address: String::new(),
             labels: Default::default(),
             join: join.split(',').map(Into::into).collect(),
+            is_single_node: join == address,
             user_regions: 3,
             fresh_uuid: uuid,
             fresh_cluster_id: u64::from_be_bytes(*uuid.first_chunk().expect("sixteen bytes")) | 1,

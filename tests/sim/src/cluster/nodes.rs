@@ -200,6 +200,7 @@ impl<T: Application> Nodes<T> {
         let run_keys = if cluster.software.application.keeps_run_keys() { client.run_keys } else { RUN_KEYS };
         NodeConfig {
             address: address(index),
+            is_single_node: false,
             location: Default::default(),
             sql_address: String::new(),
             http_address: String::new(),
