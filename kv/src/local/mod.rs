@@ -118,7 +118,11 @@ impl LocalKv {
         });
 
         let service = Service::new(store.clone(), pd.clone(), clock.clone(), spawn.clone(), scan).plant(config.plant);
-        let rpc = Arc::new(LocalRpc { service: service.clone(), sorted_batch_prewrite_count: AtomicU64::new(0) });
+        let rpc = Arc::new(LocalRpc {
+            service: service.clone(),
+            sorted_batch_prewrite_count: AtomicU64::new(0),
+            interceptor: Mutex::default(),
+        });
         let client = Client::with_config(rpc.clone(), pd.clone(), clock.clone(), spawn.clone(), config);
         // The service needs the client to check commits against its serializable reads.
         let is_restart = false;
@@ -135,6 +139,12 @@ impl LocalKv {
     /// off.
     pub fn refuse_one_of(&self, proposals: u64) {
         self.store.refuse_every_nth_proposal.store(proposals, Ordering::SeqCst);
+    }
+
+    /// Shows each later request to `interceptor`, instead of an earlier one. The request reaches the store once the
+    /// returned future, if any, has completed.
+    pub fn intercept(&self, interceptor: impl Fn(&KvRequest) -> Option<BoxFuture<'static, ()>> + Send + 'static) {
+        *self.rpc.interceptor.lock() = Some(Box::new(interceptor));
     }
 
     /// Moves all regions to a later term, as if another store had led them in between.
@@ -326,9 +336,13 @@ impl RegionStore for LocalStore {
     }
 }
 
+/// Sees a request before the store does, and returns what it must wait for.
+type Interceptor = Box<dyn Fn(&KvRequest) -> Option<BoxFuture<'static, ()>> + Send>;
+
 struct LocalRpc {
     service: Service,
     sorted_batch_prewrite_count: AtomicU64,
+    interceptor: Mutex<Option<Interceptor>>,
 }
 
 #[async_trait]
@@ -339,6 +353,11 @@ impl Rpc for LocalRpc {
         }
         if let Some(proto::wire::kv_request::Body::Prewrite(prewrite)) = &request.body {
             self.sorted_batch_prewrite_count.fetch_add(u64::from(prewrite.sorted.is_some()), Ordering::SeqCst);
+        }
+
+        let delay = self.interceptor.lock().as_ref().and_then(|interceptor| interceptor(&request));
+        if let Some(delay) = delay {
+            delay.await;
         }
         Ok(self.service.call(request).await)
     }

@@ -31,6 +31,7 @@ pub mod constraint;
 pub mod database;
 pub mod drop;
 mod expressions;
+pub mod final_commit;
 pub mod index;
 pub mod integrity;
 pub mod locks;

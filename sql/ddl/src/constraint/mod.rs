@@ -50,6 +50,8 @@ pub struct DdlTransaction<'a> {
     /// The postponed ACCESS EXCLUSIVE lock of an online table rewrite. Other sessions can write to the table until the
     /// rewrite takes this lock, near its end.
     pub late_lock: Option<crate::table::rewrite::LateLock>,
+    /// Where CREATE INDEX CONCURRENTLY records the commit that makes its index valid.
+    pub final_commit: crate::final_commit::FinalCommit,
     /// Called with a table's id before its rows are read, to fire the event `table_rewrite`.
     pub before_scan: &'a (dyn Fn(u32) -> SqlResult<()> + Sync),
 }

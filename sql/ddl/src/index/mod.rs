@@ -13,7 +13,7 @@
 //! ```
 //!
 //! If the build fails, or the gateway dies in between, an invalid index remains. DROP INDEX removes it, and REINDEX
-//! completes it.
+//! completes it. A failure during or after step 4 may leave a valid one, and is 08007 ([`crate::final_commit`]).
 
 mod backfill;
 pub(crate) mod expression_index;
@@ -42,7 +42,10 @@ use kv::{CommitOptions, CommitTsFloor};
 use table::codec::IndexCodec;
 
 use super::{PendingDdl, constraint::DdlTransaction};
-use crate::constraint::{foreign_key, validate};
+use crate::{
+    constraint::{foreign_key, validate},
+    final_commit::FinalCommit,
+};
 
 /// Pause between two attempts to change the catalog.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -433,7 +436,7 @@ pub async fn build_concurrently(
     let relation = RelationId { database: transaction.backend.database.id, oid: table.id };
     transaction.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
     let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
-    let (_, version) = update_definition(gateway, relation, Some(table.version), references, add).await?;
+    let (_, version) = update_definition(gateway, relation, Some(table.version), references, None, add).await?;
 
     let lock_request = TableLockRequest { wait: true, timeout: transaction.lock_timeout, label };
     let build = transaction.guard.run(async {
@@ -458,14 +461,28 @@ pub async fn build_concurrently(
     }
 
     // Only a complete index may be read.
-    let open = |table: &mut TableDescriptor| set_state(table, index, true, false);
-    let (table, version) = update_descriptor(gateway, relation, None, open).await?;
-    gateway.publish(version).await?;
-
+    let table = make_valid(gateway, relation, None, index, &transaction.final_commit).await?;
     if !table.stored_indexes().any(|(id, _)| id == index) {
+        transaction.final_commit.clear();
         return Err(SqlError::serialization("Another session dropped the index while it was built."));
     }
     Ok(())
+}
+
+/// Makes a complete index public in a separate transaction, and publishes that. Returns the table's new descriptor.
+/// Fails with 40001 if the table's version is no longer `expected`.
+async fn make_valid(
+    gateway: &Gateway,
+    id: RelationId,
+    expected: Option<u64>,
+    index: u32,
+    final_commit: &FinalCommit,
+) -> SqlResult<Table> {
+    let open = |table: &mut TableDescriptor| set_state(table, index, true, false);
+    let (table, version) =
+        update_definition(gateway, id, expected, References::default(), Some(final_commit), open).await?;
+    gateway.publish(version).await?;
+    Ok(table)
 }
 
 /// Changes a table's descriptor in a separate transaction. Returns the new descriptor and the catalog version to
@@ -476,15 +493,17 @@ pub(crate) async fn update_descriptor(
     expected: Option<u64>,
     change: impl Fn(&mut TableDescriptor),
 ) -> SqlResult<(Table, Version)> {
-    update_definition(gateway, id, expected, References::default(), change).await
+    update_definition(gateway, id, expected, References::default(), None, change).await
 }
 
 /// Like [`update_descriptor`], for a change that names other objects. Also fails with 40001 if those have changed.
+/// Records its commit in `final_commit`, if there is one.
 async fn update_definition(
     gateway: &Gateway,
     id: RelationId,
     expected: Option<u64>,
     references: References,
+    final_commit: Option<&FinalCommit>,
     change: impl Fn(&mut TableDescriptor),
 ) -> SqlResult<(Table, Version)> {
     for _ in 0..CHANGE_ATTEMPTS {
@@ -506,6 +525,9 @@ async fn update_definition(
         let changes = CatalogChanges { database: id.database, put, base, ..Default::default() };
         let outcome = match gateway.write_catalog(&txn, &changes, None).await {
             Ok(version) => {
+                if let Some(final_commit) = final_commit {
+                    final_commit.begin(&txn);
+                }
                 let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
                 txn.commit(options).await.map(|_| version).map_err(SqlError::from)
             }
@@ -515,6 +537,9 @@ async fn update_definition(
         match outcome {
             Ok(version) => return Ok((new, version)),
             Err(error) if error.is_retryable() => {
+                if let Some(final_commit) = final_commit {
+                    final_commit.clear();
+                }
                 txn.rollback();
                 gateway.config().clock.sleep(PAUSE).await;
             }

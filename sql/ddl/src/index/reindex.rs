@@ -24,8 +24,11 @@ use table::{
     write::{RowLocking, Target},
 };
 
-use super::{not_created, set_state, update_descriptor};
-use crate::integrity::index::{Batches, ExpectedEntry, IndexComparison, IndexDigest};
+use super::{make_valid, not_created, set_state, update_descriptor};
+use crate::{
+    final_commit::FinalCommit,
+    integrity::index::{Batches, ExpectedEntry, IndexComparison, IndexDigest},
+};
 
 /// Maximum number of passes in which REINDEX CONCURRENTLY compares the index with the table and repairs it. More than
 /// one may be needed, because a writer that deletes one of two duplicate rows can remove the other's entry.
@@ -71,6 +74,7 @@ impl Rebuild<'_> {
         database: u32,
         holder: &Txn,
         request: &TableLockRequest,
+        final_commit: &FinalCommit,
     ) -> SqlResult<()> {
         let table = catalog::RelationId { database, oid: self.target.table.id };
         let index = &self.index.descriptor;
@@ -81,20 +85,16 @@ impl Rebuild<'_> {
         // The index is invalid, because a CREATE INDEX CONCURRENTLY was interrupted. Resume that build, starting by
         // publishing the index's current state again: some nodes may not have seen it.
         let mut version = None;
-        for (public, only_pruned) in [(false, index.only_pruned), (false, false), (true, false)] {
-            if public {
-                self.beside_writers(gateway).await?;
-            }
-
-            let step = |table: &mut TableDescriptor| set_state(table, index.id, public, only_pruned);
+        for only_pruned in [index.only_pruned, false] {
+            let step = |table: &mut TableDescriptor| set_state(table, index.id, false, only_pruned);
             let (changed, catalog_version) = update_descriptor(gateway, table, version, step).await?;
             version = Some(changed.version);
             gateway.publish(catalog_version).await?;
-            if !public {
-                gateway.writers_ended(table, Some(holder), request).await?;
-            }
+            gateway.writers_ended(table, Some(holder), request).await?;
         }
-        Ok(())
+
+        self.beside_writers(gateway).await?;
+        make_valid(gateway, table, version, index.id, final_commit).await.map(drop)
     }
 
     /// Repairs an index without blocking writers, pass after pass until it matches the table. All writers must already

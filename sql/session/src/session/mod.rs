@@ -459,6 +459,6 @@ impl Drop for Session {
         // Release the table locks and the advisory locks, and remove the session from the gateway's list.
         self.transaction.tables.end(None);
         self.backend.advisory.end();
-        self.gateway.leave(&self.backend);
+        self.leave_gateway();
     }
 }

@@ -11,6 +11,7 @@ mod foreign_keys;
 mod functions;
 mod indexes;
 mod integrity;
+mod interrupted_commits;
 mod launcher;
 mod limits;
 mod liveness;

@@ -12,7 +12,8 @@
 //! ```
 //!
 //! The commit itself goes on in the background, where it settles the outcome and removes its locks. After 08007 it may
-//! still take effect, so the transaction's table locks and advisory locks last until it has ended.
+//! still take effect, so the transaction's table locks and advisory locks last until it has ended. A lock counts only
+//! while its holder's node lists the session, so a session that ends meanwhile stays listed for that long.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -23,7 +24,7 @@ use catalog::{
 };
 use futures::{
     FutureExt,
-    future::{BoxFuture, Either, select},
+    future::{BoxFuture, Either, join_all, select},
 };
 use gateway::cancel::{StatementGuard, statement_timeout_error, transaction_timeout_error};
 use kv::{Instant, Txn};
@@ -136,6 +137,21 @@ impl Session {
         user_types::learn(&before);
         Err(cause)
     }
+
+    /// Removes the ended session from its gateway's list, as soon as no commit in the background needs its locks.
+    pub(in crate::session) fn leave_gateway(&mut self) {
+        let mut commits = std::mem::take(&mut self.transaction.commits_in_doubt);
+        commits.retain(|commit| commit.peek().is_none());
+        if commits.is_empty() {
+            self.gateway.leave(&self.backend);
+            return;
+        }
+
+        let gateway = Arc::clone(&self.gateway);
+        let backend = Arc::clone(&self.backend);
+        let leaving = join_all(commits).map(move |_| gateway.leave(&backend));
+        self.gateway.config().spawn.spawn(leaving.boxed());
+    }
 }
 
 impl TransactionAccess<'_> {
@@ -175,18 +191,24 @@ impl TransactionAccess<'_> {
     }
 
     /// Runs `decision` in the background. The locks of the session's transaction last until it has ended.
-    fn keep_locks_until(&self, decision: BoxFuture<'static, ()>) {
+    fn keep_locks_until(&mut self, decision: BoxFuture<'static, ()>) {
         // The session's fence serves its next transaction. Like a prepared transaction, this one has no session now.
         let fence = self.catalog.fence(PREPARED_PID, self.backend.database.id);
         fence.take_over_commit(&self.transaction.fence);
         let ended = decision.map(move |()| fence.end()).boxed().shared();
 
-        if self.transaction.tables.place() > 0 {
+        let has_table_locks = self.transaction.tables.place() > 0;
+        if has_table_locks {
             self.transaction.tables.defer_releases(ended.clone().boxed());
         }
         // A lock of the session guards the transaction too, and its client releases it after the error.
-        if self.backend.advisory.holds_any() {
+        let has_advisory_locks = self.backend.advisory.holds_any();
+        if has_advisory_locks {
             self.backend.advisory.defer_releases(ended.clone().boxed());
+        }
+        if has_table_locks || has_advisory_locks {
+            self.transaction.commits_in_doubt.retain(|commit| commit.peek().is_none());
+            self.transaction.commits_in_doubt.push(ended.clone());
         }
         self.gateway.config().spawn.spawn(ended.boxed());
     }

@@ -37,11 +37,11 @@ use catalog::{
     table_locks::SessionId,
     user_types,
 };
-use ddl::PendingDdl;
+use ddl::{PendingDdl, final_commit::FinalCommit};
 use executor::{LocatorKeys, plan_cache::CachedQuery};
 use futures::{
     FutureExt,
-    future::{BoxFuture, select},
+    future::{BoxFuture, Shared, select},
 };
 use gateway::{Gateway, backend::Backend, notify, prepared::PreparedTransactions, table_locks::TableLocks};
 use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
@@ -272,6 +272,10 @@ pub(super) struct Transaction {
     pub cumulative: super::functions::cumulative_statistics::CumulativeStatistics,
     /// A future that completes when the row locks of the last aborted transaction or subtransaction are released.
     pub lock_release: Option<LockRelease>,
+    /// The commits that go on in the background after 08007, under table locks or advisory locks of the session.
+    commits_in_doubt: Vec<Shared<BoxFuture<'static, ()>>>,
+    /// The commit by which the running CREATE INDEX CONCURRENTLY makes its index valid.
+    pub final_commit: FinalCommit,
 }
 
 /// What functions and event triggers keep in a session.
@@ -325,6 +329,8 @@ impl Transaction {
             round_trips: None,
             cumulative: CumulativeStatistics::new(counters, gateway.spill_space(backend)),
             lock_release: None,
+            commits_in_doubt: Vec::new(),
+            final_commit: FinalCommit::default(),
         }
     }
 

@@ -170,6 +170,8 @@ impl Session {
                 Ok(tag) if single => self.commit().await.map(|()| tag),
                 other => other,
             };
+            let result = result.map_err(|cause| self.transaction.final_commit.error_for(cause));
+            self.transaction.final_commit.clear();
 
             match result {
                 Ok(tag) => return Ok(RunningStatement::new_completed(tag)),
@@ -599,6 +601,7 @@ impl TransactionAccess<'_> {
             guard: self.guard(),
             backend: Arc::clone(self.backend),
             late_lock: None,
+            final_commit: self.transaction.final_commit.clone(),
             before_scan: &|_: u32| Ok(()),
         }
     }

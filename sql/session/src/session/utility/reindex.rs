@@ -15,6 +15,7 @@ use catalog::{
 use ddl::{
     PendingDdl,
     constraint::foreign_key,
+    final_commit::FinalCommit,
     index::{abandon_build, not_created, reindex::Rebuild, set_state},
 };
 use futures::future::BoxFuture;
@@ -171,14 +172,12 @@ impl Session {
                     let database = self.backend.database.id;
                     let guard = self.guard();
                     let evaluator = &SessionEvaluator::for_maintenance(self, &target.table);
+                    let final_commit = FinalCommit::default();
+                    let rebuild = Rebuild { target, index, evaluator };
                     let built = guard
-                        .run(Rebuild { target, index, evaluator }.concurrently(
-                            &gateway,
-                            database,
-                            &holder,
-                            &lock_request,
-                        ))
-                        .await;
+                        .run(rebuild.concurrently(&gateway, database, &holder, &lock_request, &final_commit))
+                        .await
+                        .map_err(|cause| final_commit.error_for(cause));
                     // After a failure, an invalid index returns to the state in which it constrains no write.
                     if built.is_err() && !index.descriptor.public {
                         abandon_build(&gateway, catalog::RelationId { database, oid: id }, index.descriptor.id).await;
