@@ -10,15 +10,14 @@
 //!   CYCLE mark      default                    CASE WHEN ROW(columns) = ANY (path) THEN value ELSE default END
 //!   CYCLE path      ARRAY[ROW(columns)]        path || ROW(columns)              only WHERE mark <> value
 //! ```
+//!
+//! The fields of these rows have the names of their columns, and the depth is `*DEPTH*`.
 
 use std::mem;
 
 use pg::{
     Error, Result, SqlState, Value, oid,
-    tree::{
-        self, Case, CastForm, Cte, CteRef, Expr, ExprKind, FromFunction, FromItem, Query, Relation, SetOp, SetTree,
-        Target,
-    },
+    tree::{self, Case, Cte, CteRef, Expr, ExprKind, FromFunction, FromItem, Query, Relation, SetOp, SetTree, Target},
 };
 
 use super::set_operation::result_references;
@@ -134,8 +133,10 @@ fn isolate(mut operation: SetOp, relations: &mut [Relation]) -> Relation {
     subquery_relation("*SELECT*", query)
 }
 
-fn row(fields: impl IntoIterator<Item = Expr>) -> Expr {
-    Expr::new(ExprKind::Row(fields.into_iter().collect(), CastForm::Implicit), oid::RECORD)
+/// Returns the row of these names and values.
+fn row(fields: impl IntoIterator<Item = (String, Expr)>) -> Expr {
+    let (names, fields) = fields.into_iter().unzip();
+    pg::eval::named_row(names, fields, oid::RECORD)
 }
 
 /// Returns the path that ends with `step`, after an `earlier` one.
@@ -276,7 +277,7 @@ impl Analyzer<'_> {
         let mut earlier = term.targets.split_off(width).into_iter().map(|target| target.expr);
         let values = |names: &[String]| {
             let positions = names.iter().filter_map(|name| cte.columns.iter().position(|column| column.name == *name));
-            Vec::from_iter(positions.map(|at| term.targets[at].expr.clone()))
+            Vec::from_iter(positions.map(|at| (cte.columns[at].name.clone(), term.targets[at].expr.clone())))
         };
 
         let mut added = Vec::new();
@@ -286,7 +287,7 @@ impl Analyzer<'_> {
                     let depth = Expr::new(ExprKind::FieldSelect(Box::new(sequence), 0), oid::INT8);
                     Expr::call(INT8_INCREMENT, vec![depth], oid::INT8)
                 });
-                row([depth].into_iter().chain(values(&search.columns)))
+                row([("*DEPTH*".to_owned(), depth)].into_iter().chain(values(&search.columns)))
             } else {
                 path(earlier.next(), row(values(&search.columns)))
             });

@@ -81,11 +81,20 @@ pub(super) fn column_name(relation: &Relation, at: usize) -> &str {
     relation.alias.as_ref().and_then(|names| names.get(at)).unwrap_or(&relation.columns[at].name)
 }
 
+/// Returns whether a relation's whole row has a type other than `record`: that of a table, a view or a function's result.
+fn has_named_row_type(relation: &Relation) -> bool {
+    match &relation.function {
+        Some(function) => !function.ordinality && matches!(&function.calls[..], [(call, _)] if call.ty != oid::RECORD),
+        None => relation.oid != 0,
+    }
+}
+
 impl RelationScope {
     pub fn new(relation: &Relation, columns: impl IntoIterator<Item = (i16, Expr)>) -> Self {
-        // Collect the field names for whole-row references. For a table or view these ignore column aliases. Dropped
+        // Collect the field names for whole-row references. A named row type ignores column aliases. Dropped
         // columns, which have type OID 0, are skipped.
-        let name = |at: usize| if relation.oid == 0 { column_name(relation, at) } else { &relation.columns[at].name };
+        let is_named = has_named_row_type(relation);
+        let name = |at: usize| if is_named { relation.columns[at].name.as_str() } else { column_name(relation, at) };
         let count = relation.columns.len();
         let mut scope = RelationScope {
             columns: Vec::with_capacity(count + SYSTEM_COLUMNS.len()),
