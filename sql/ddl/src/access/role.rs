@@ -144,6 +144,8 @@ pub async fn run(
 }
 
 /// Returns whether the new password of `role` leaves a trusting node's trust in place (see [`gateway::login`]).
+///
+/// Fails with 55000 if it would, but the upgrade is not finalized. It would then end trust, and lock out all superusers.
 async fn may_keep_trust(gateway: &Gateway, catalog: &CatalogSnapshot, role: &Role) -> SqlResult<bool> {
     let is_trusting = gateway.trust() != Trust::Nobody
         && !catalog.configuration().has_login_rules()
@@ -151,7 +153,19 @@ async fn may_keep_trust(gateway: &Gateway, catalog: &CatalogSnapshot, role: &Rol
     if !is_trusting || role.superuser || role.verifier.is_none() {
         return Ok(false);
     }
-    Ok(gateway.config().pd.cluster_version().await?.allows(Feature::PasswordUnderTrust))
+    if gateway.config().pd.cluster_version().await?.allows(Feature::PasswordUnderTrust) {
+        return Ok(true);
+    }
+    Err(lockout_error()
+        .with_detail("Until the upgrade is finalized, any role's password makes every client need one.")
+        .with_hint(
+            "Upgrade all nodes, then run `flaredb ctl cluster finalize-upgrade`. \
+             Or give a password to a superuser first, for example to postgres.",
+        ))
+}
+
+fn lockout_error() -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "no superuser could log in any more")
 }
 
 /// Grants the memberships of the new `role`: those of its creator, and those after IN ROLE, ROLE and
@@ -248,12 +262,9 @@ fn check_superuser_can_login(catalog: &CatalogSnapshot, now: &Roles, trust: Trus
 
     let before = catalog.roles();
     if before.let_somebody_in() && !now.let_somebody_in() {
-        let message = "no superuser could log in any more";
-        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_detail("Every client would be asked for a password.")
-            .with_hint(
-                "Give a password without VALID UNTIL to a superuser that may log in first, for example to postgres.",
-            ));
+        return Err(lockout_error().with_detail("Every client would be asked for a password.").with_hint(
+            "Give a password without VALID UNTIL to a superuser that may log in first, for example to postgres.",
+        ));
     }
     Ok(password_auth_change_notice(before, now, trust))
 }

@@ -85,5 +85,17 @@ async fn only_a_superuser_opens_a_single_node_again() {
 async fn until_an_upgrade_is_finalized_a_superuser_needs_the_first_password() {
     let dir = tempfile::tempdir().unwrap();
     let node = Process::start(dir.path(), &format!("{START} --insecure --cluster-versions=8-8")).await;
-    assert_eq!(refusal(&node.connect().await.unwrap(), CREATE_APP).await, "55000");
+    let admin = node.connect().await.unwrap();
+    rows(&admin, "CREATE ROLE other").await;
+
+    for statement in [CREATE_APP, "ALTER ROLE other PASSWORD 'x'"] {
+        let error = admin.batch_execute(statement).await.unwrap_err();
+        let error = error.as_db_error().unwrap();
+        assert_eq!(error.code().code(), "55000");
+        assert!(error.hint().unwrap().contains("finalize-upgrade"), "{error}");
+    }
+
+    // Finalizing would not help here.
+    let error = admin.batch_execute("ALTER ROLE postgres PASSWORD 'x' VALID UNTIL '2100-01-01'").await.unwrap_err();
+    assert!(error.as_db_error().unwrap().hint().unwrap().contains("without VALID UNTIL"), "{error:?}");
 }
