@@ -51,6 +51,11 @@ impl KeyTable {
             + self.key_end_offsets.capacity() * size_of::<usize>()
     }
 
+    /// Returns the number of buckets. It is a power of two, of which the table fills at most seven eighths.
+    pub fn buckets(&self) -> usize {
+        self.hash_slots.capacity().next_power_of_two()
+    }
+
     fn find_with_hash(&self, hash: u64, key: &[u8]) -> Option<usize> {
         let (_, number) =
             self.hash_slots.find(hash, |&(slot_hash, number)| slot_hash == hash && self.key(number) == key)?;

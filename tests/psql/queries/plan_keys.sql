@@ -36,3 +36,14 @@ SELECT count(*) FILTER (WHERE node::jsonb ? 'Join Type' AND NOT node::jsonb ? 'I
        count(*) FILTER (WHERE node::jsonb ? 'Relation Name' AND NOT node::jsonb ? 'Alias') AS scans,
        count(*) FILTER (WHERE node::jsonb ? 'Filter' AND NOT node::jsonb ? 'Rows Removed by Filter') AS filters
 FROM statements, nodes('ANALYZE', statement) node;
+
+-- What ANALYZE adds to a sort and to a hash table.
+SET flaredb.columnar = off;
+SELECT node ->> 'Sort Method' AS method, node ->> 'Sort Space Type' AS space, (node ->> 'Sort Space Used')::int > 0 AS used
+FROM unnest(ARRAY['', ' LIMIT 3']) tail, nodes('ANALYZE', 'SELECT id + 1 FROM sale ORDER BY note' || tail) node
+WHERE node ->> 'Node Type' = 'Sort' ORDER BY tail;
+SELECT (node ->> 'Hash Buckets')::int >= 8000 AS buckets, node ->> 'Hash Batches' AS batches,
+       node ->> 'Original Hash Batches' AS original, (node ->> 'Peak Memory Usage')::int > 0 AS memory
+FROM nodes('ANALYZE', 'SELECT a.who, b.who FROM sale a JOIN sale b USING (note)') node WHERE node ->> 'Node Type' = 'Hash';
+SELECT node ->> 'Lossy Heap Blocks' AS lossy, node::jsonb ? 'Exact Heap Blocks' AS exact
+FROM nodes('ANALYZE', 'SELECT id FROM sale WHERE tags @> ARRAY[1]') node WHERE node ->> 'Node Type' = 'Bitmap Heap Scan';

@@ -15,7 +15,7 @@ use std::{
 
 use catalog::error::{SqlError, SqlResult};
 use pg::{Value, eval};
-use planner::plan::{ColumnId, HashJoin, JoinKey, JoinType, MatchCandidates, Scalar, SortKey};
+use planner::plan::{ColumnId, HashJoin, HashTableSize, JoinKey, JoinType, MatchCandidates, Scalar, SortKey};
 use table::spill::{RecordCursor, RecordStore, Reservation, pack, unpack};
 
 use crate::{
@@ -86,8 +86,11 @@ impl Operator for HashJoinState {
         // Rebuild the table only if the outer columns that it depends on have changed. A reused table must forget the
         // last run's matches.
         if self.outer_value_tracker.update(source, &source.outer_columns, execution) {
-            self.build_hash_table(&node, execution)?;
-            execution.record(node.header, |metrics| metrics.has_spilled |= self.spilled_partitions.is_some());
+            let size = self.build_hash_table(&node, execution)?;
+            execution.record(node.header, |metrics| {
+                metrics.has_spilled |= self.spilled_partitions.is_some();
+                metrics.hash_table = Some(size);
+            });
         } else if emits_unmatched_inner(&node) {
             for row in &mut self.hash_table.rows {
                 row.has_match = false;
@@ -156,17 +159,20 @@ impl Operator for HashJoinState {
 }
 
 impl HashJoinState {
-    /// Reads the inner side into the hash table, and spills the join if that does not fit.
-    fn build_hash_table(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<()> {
+    /// Reads the inner side into the hash table, and spills the join if that does not fit. Returns the size that the
+    /// table has reached.
+    fn build_hash_table(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<HashTableSize> {
         self.hash_table = JoinHashTable::default();
         self.inner.rescan(Demand::All);
         while self.next_inner_row(node, execution)? {
             if !self.hash_table.insert(&self.join_key_buffer, node, execution)? {
-                return self.spill_to_partitions(node, execution);
+                let size = self.hash_table.size(SPILL_PARTITION_COUNT);
+                self.spill_to_partitions(node, execution)?;
+                return Ok(size);
             }
         }
         self.hash_table.shuffle_row_chains(node);
-        Ok(())
+        Ok(self.hash_table.size(1))
     }
 
     /// Reads the next inner row and encodes its key. Skips rows with a NULL key, unless unmatched inner rows are
@@ -356,13 +362,21 @@ impl JoinHashTable {
             MatchCandidates::Extremes(sort_key) => self.keep_row_if_min_or_max(key, sort_key, columns, execution)?,
         }
 
-        let bytes = self.distinct_keys.bytes()
+        let bytes = self.bytes();
+        let reservation = self.memory_reservation.get_or_insert_with(|| execution.state.spill.reservation());
+        Ok(reservation.try_resize(bytes))
+    }
+
+    fn bytes(&self) -> usize {
+        self.distinct_keys.bytes()
             + self.row_bytes
             + self.rows.capacity() * size_of::<InnerRow>()
             + self.row_chains_by_key.capacity() * size_of::<(usize, usize)>()
-            + self.flat_row_values.capacity() * size_of::<Value>();
-        let reservation = self.memory_reservation.get_or_insert_with(|| execution.state.spill.reservation());
-        Ok(reservation.try_resize(bytes))
+            + self.flat_row_values.capacity() * size_of::<Value>()
+    }
+
+    fn size(&self, batches: u64) -> HashTableSize {
+        HashTableSize { buckets: self.distinct_keys.buckets() as u64, batches, bytes: self.bytes() as u64 }
     }
 
     /// Stores the current row, which is in no chain yet, and returns its index.

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use catalog::error::SqlResult;
 use pg::Value;
-use planner::plan::{ColumnId, DeferredColumns, Scan, Sort, SortKey};
+use planner::plan::{ColumnId, DeferredColumns, Scan, Sort, SortKey, SortMethod};
 use table::spill::Sorter;
 
 use super::scan::fetch_deferred_values;
@@ -78,7 +78,10 @@ impl SortState {
         }
 
         sorter.order_ties_as_postgres();
-        execution.record(node.header, |metrics| metrics.has_spilled |= sorter.has_spilled());
+        execution.record(node.header, |metrics| {
+            metrics.has_spilled |= sorter.has_spilled();
+            metrics.sort = Some((method_of(&sorter), sorter.space_used()));
+        });
         self.sorter = Some(sorter);
         Ok(())
     }
@@ -142,6 +145,16 @@ impl SortState {
             sorter.push(&[], |bytes| bytes.extend(row))?;
         }
         Ok(())
+    }
+}
+
+fn method_of(sorter: &Sorter) -> SortMethod {
+    if sorter.has_spilled() {
+        SortMethod::External
+    } else if sorter.has_discarded() {
+        SortMethod::TopN
+    } else {
+        SortMethod::InMemory
     }
 }
 

@@ -63,6 +63,8 @@ pub struct ExplainNode {
     pub actual: Option<Instrumentation>,
     /// The properties that every format shows.
     pub properties: Properties,
+    /// The properties that only JSON, YAML and XML show.
+    pub structured_properties: Properties,
     /// The child nodes, each with its "Parent Relationship".
     pub children: Vec<(&'static str, ExplainNode)>,
 }

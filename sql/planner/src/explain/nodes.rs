@@ -8,7 +8,9 @@ use super::{
     scans::with_target,
     tree::{TreeBuilder, filter_label},
 };
-use crate::plan::{Aggregate, Append, FunctionScan, JoinType, ModifyTable, Node, NodeKind, OnConflict, Sort};
+use crate::plan::{
+    Aggregate, Append, FunctionScan, JoinType, ModifyTable, Node, NodeKind, OnConflict, Sort, SortMethod,
+};
 
 impl TreeBuilder<'_> {
     /// Returns a node's title and properties, without its children, estimates and metrics.
@@ -41,9 +43,7 @@ impl TreeBuilder<'_> {
             NodeKind::Columnar(_) => new("Columnar"),
             NodeKind::ProjectSet(_) => new("ProjectSet"),
             NodeKind::Limit(_) => new("Limit"),
-            NodeKind::Sort(sort) => new(sort_title(sort))
-                .with_property("Sort Key", writer.sort_keys(&sort.keys))
-                .with_property("Presorted Key", writer.group_keys(&sort.keys[..sort.presorted])),
+            NodeKind::Sort(sort) => self.sort(node, sort),
             NodeKind::Distinct(distinct) if distinct.is_sorted => new("Unique"),
             NodeKind::Distinct(distinct) => {
                 aggregate_node("HashAggregate", "Hashed").with_property("Group Key", writer.group_keys(&distinct.keys))
@@ -79,6 +79,28 @@ impl TreeBuilder<'_> {
             NodeKind::LockRows(_) => new("LockRows"),
             NodeKind::ModifyTable(modify) => self.modify_table(modify),
         }
+    }
+
+    fn sort(&self, node: &Node, sort: &Sort) -> ExplainNode {
+        let mut explain_node = ExplainNode::new(sort_title(sort))
+            .with_property("Sort Key", self.writer.sort_keys(&sort.keys))
+            .with_property("Presorted Key", self.writer.group_keys(&sort.keys[..sort.presorted]));
+
+        // An incremental sort has many runs, and not these keys.
+        let metrics = self.input.instrumentation.get(node.id).filter(|_| sort.presorted == 0);
+        if let Some((method, bytes)) = metrics.and_then(|metrics| metrics.sort) {
+            let (method, space) = match method {
+                SortMethod::InMemory => ("quicksort", "Memory"),
+                SortMethod::TopN => ("top-N heapsort", "Memory"),
+                SortMethod::External => ("external merge", "Disk"),
+            };
+            explain_node.structured_properties = vec![
+                ("Sort Method", method.into()),
+                ("Sort Space Used", Property::Integer(bytes.div_ceil(1024) as i64)),
+                ("Sort Space Type", space.into()),
+            ];
+        }
+        explain_node
     }
 
     fn function_scan(&self, scan: &FunctionScan) -> ExplainNode {

@@ -69,6 +69,12 @@ fn add_default_properties(node: &mut ExplainNode, options: Options) {
         node.properties.push(("Subplans Removed", Property::Integer(0)));
     }
 
+    if options.analyze
+        && matches!(find(&node.identity, "Node Type"), Some(Property::Text(kind)) if kind == "Bitmap Heap Scan")
+    {
+        node.properties.extend(["Exact Heap Blocks", "Lossy Heap Blocks"].map(|key| (key, Property::Integer(0))));
+    }
+
     for (condition, removed) in REMOVED_ROWS {
         if options.analyze && find(&node.properties, condition).is_some() && find(&node.properties, removed).is_none() {
             node.properties.push((removed, Property::Integer(0)));

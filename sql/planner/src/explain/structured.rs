@@ -53,6 +53,7 @@ fn node_element(explain_node: &ExplainNode, relationship: Option<&str>, options:
     properties.extend(explain_node.identity.iter().skip(1).cloned());
     properties.extend(explain_node.estimates_and_metrics(options));
     properties.extend(explain_node.properties.clone());
+    properties.extend(explain_node.structured_properties.clone());
 
     let children = Vec::from_iter(
         explain_node.children.iter().map(|(relationship, child)| node_element(child, Some(relationship), options)),

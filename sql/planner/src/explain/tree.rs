@@ -10,10 +10,10 @@ use pg::{
 };
 use proto::KeyRange;
 
-use super::{ExplainNode, Options, Property, expression::ExprWriter};
+use super::{ExplainNode, Options, Properties, Property, expression::ExprWriter};
 use crate::{
     constraints::PlanConstraints,
-    plan::{ColumnId, Filter, Instrumentation, Node, NodeKind, Plan},
+    plan::{ColumnId, Filter, HashTableSize, Instrumentation, Node, NodeKind, Plan},
 };
 
 /// A plan together with everything that EXPLAIN needs to describe it.
@@ -139,7 +139,10 @@ impl TreeBuilder<'_> {
             children.push(match &*node.kind {
                 NodeKind::Append(_) => ("Member", explain_node),
                 _ if at == 0 => ("Outer", explain_node),
-                NodeKind::HashJoin(_) => ("Inner", hash_node(explain_node)),
+                NodeKind::HashJoin(_) => {
+                    let size = self.input.instrumentation.get(node.id).and_then(|metrics| metrics.hash_table);
+                    ("Inner", hash_node(explain_node, size))
+                }
                 _ => ("Inner", explain_node),
             });
         }
@@ -164,12 +167,24 @@ pub(super) fn filter_label(filter: &Filter) -> &'static str {
 }
 
 /// Wraps a hash join's inner input in a Hash node, as PostgreSQL shows it.
-fn hash_node(input: ExplainNode) -> ExplainNode {
+fn hash_node(input: ExplainNode, size: Option<HashTableSize>) -> ExplainNode {
     ExplainNode {
         estimate: input.estimate.map(|estimate| crate::plan::Estimate { startup: estimate.total, ..estimate }),
         actual: input.actual.clone().map(|actual| Instrumentation { startup: actual.total, ..actual }),
         properties: input.properties.iter().filter(|(key, _)| *key == "Output").cloned().collect(),
+        structured_properties: size.map(hash_properties).unwrap_or_default(),
         children: vec![("Outer", input)],
         ..ExplainNode::new("Hash")
     }
+}
+
+/// Returns the properties of a Hash node that has run. Every join begins with one batch.
+fn hash_properties(size: HashTableSize) -> Properties {
+    let counts = [
+        ("Hash Buckets", size.buckets),
+        ("Hash Batches", size.batches),
+        ("Original Hash Batches", 1),
+        ("Peak Memory Usage", size.bytes.div_ceil(1024)),
+    ];
+    counts.map(|(key, count)| (key, Property::Integer(count as i64))).to_vec()
 }

@@ -43,6 +43,28 @@ pub struct Estimate {
     pub total: f64,
 }
 
+/// How a sort has run.
+#[derive(Clone, Copy, Debug)]
+pub enum SortMethod {
+    /// With all rows in memory.
+    InMemory,
+    /// In memory, dropping the rows that a LIMIT does not need.
+    TopN,
+    /// By merging runs on disk.
+    External,
+}
+
+/// The size of a hash join's table when it was complete, or when it outgrew its memory.
+#[derive(Clone, Copy, Debug)]
+pub struct HashTableSize {
+    /// The number of buckets.
+    pub buckets: u64,
+    /// The number of partitions in which the join runs; 1 unless it has spilled.
+    pub batches: u64,
+    /// The memory of the table and its rows.
+    pub bytes: u64,
+}
+
 /// The EXPLAIN ANALYZE metrics of a node, summed over all its loops. The times include the node's inputs.
 #[derive(Clone, Debug, Default)]
 pub struct Instrumentation {
@@ -58,6 +80,10 @@ pub struct Instrumentation {
     pub total: std::time::Duration,
     /// Whether the node spilled rows to disk.
     pub has_spilled: bool,
+    /// For a sort: the method of its last run, and the bytes that this took in memory or, if it spilled, on disk.
+    pub sort: Option<(SortMethod, u64)>,
+    /// For a hash join: the size of the last table that it has built.
+    pub hash_table: Option<HashTableSize>,
     /// The counters of a scan's requests to the stores. Cloning this value shares the counters.
     pub round_trips: kv::RoundTrips,
     /// For a node that runs on the columnar engine: the operator tree of its last execution.

@@ -105,6 +105,20 @@ impl Sorter {
         !self.runs.is_empty() || self.merge.is_some()
     }
 
+    /// Returns whether a top-N sort has discarded records.
+    pub fn has_discarded(&self) -> bool {
+        self.cutoff.is_some()
+    }
+
+    /// Returns the bytes that the records take in memory, or on disk if any have spilled. Call it before `read`.
+    pub fn space_used(&self) -> u64 {
+        if self.runs.is_empty() {
+            return (self.buffer.capacity() + self.entries.capacity() * size_of::<Entry>()) as u64;
+        }
+        // The buffer becomes the last run.
+        self.runs.iter().map(|(_, run)| run.spilled_bytes()).sum::<u64>() + self.buffer.len() as u64
+    }
+
     /// Returns the key and payload of the next record in key order. No records may be pushed after the first call.
     pub fn read(&mut self) -> SqlResult<Option<(&[u8], &[u8])>> {
         if self.position.is_none() && self.runs.is_empty() {
