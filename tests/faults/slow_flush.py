@@ -1,10 +1,11 @@
 """RocksDB writes its table files slowly or not at all, while the Raft log stays quick and a client writes in bulk.
 
-    ./dev faults slow-flush [--only slow,hung,loads,minority] [--seconds 60]
+    ./dev faults slow-flush [--only slow,hung,loads,buffered,minority] [--seconds 60]
 
 slow      each write of a table file takes 1 s on all nodes, and a client inserts 0.4 MB at a time
 hung      no such write ends, on any node
 loads     as slow, but the client copies into new tables and builds their indexes
+buffered  as slow, but the client commits 30 MB at a time
 minority  no such write ends on PD's node, and the others are healthy
 """
 
@@ -81,6 +82,12 @@ def insert(session):
     session.execute("INSERT INTO large (body) VALUES (%b)", [os.urandom(ROW_BYTES)])
 
 
+def insert_many(session):
+    with session.transaction():
+        for _ in range(75):
+            insert(session)
+
+
 def load(session):
     table = f"load_{os.urandom(4).hex()}"
     with session.transaction():
@@ -112,7 +119,8 @@ def run(checks, cluster, name, seconds):
     healthy = (pd + 1) % cluster.count
 
     small_writers = [Client(cluster.connect(n), update_of(n)) for n in nodes]
-    large_writer = Client(cluster.connect(healthy, "bulk"), load if name == "loads" else insert)
+    large_write = {"loads": load, "buffered": insert_many}.get(name, insert)
+    large_writer = Client(cluster.connect(healthy, "bulk"), large_write)
     commit = Client(cluster.connect(healthy), lambda session: session.execute("COMMIT"))
     commit.session.execute("BEGIN")
     update_of(3)(commit.session)
@@ -140,10 +148,8 @@ def run(checks, cluster, name, seconds):
         checks.holds("the slow score notices", score >= 50, f"{score:.0f}")
     checks.at_most("memtables", memtable_mib, MOST_MEMTABLE_MIB, "MiB")
 
-    # Only a flush that never ends may outlast a commit's patience.
-    errors = [error for error in large_writer.errors if name != "hung" or "behind with flushes" not in error]
     detail = f"{large_writer.done} statements, {len(large_writer.errors)} errors {large_writer.errors[:1]}"
-    checks.holds("the large writer is only slowed", not errors, detail)
+    checks.holds("the large writer is only slowed", not large_writer.errors, detail)
     check_recovery(checks, cluster, large_writer)
 
 
@@ -163,7 +169,8 @@ def main():
     parser = argparse.ArgumentParser(
         prog="./dev faults slow-flush", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--only", default="slow,hung,loads,minority", help="the scenarios, with commas between them")
+    scenarios = "slow,hung,loads,buffered,minority"
+    parser.add_argument("--only", default=scenarios, help="the scenarios, with commas between them")
     parser.add_argument("--seconds", type=int, default=60, help="how long each fault lasts")
     options = parser.parse_args()
     names = options.only.split(",")

@@ -82,6 +82,8 @@ pub use write_quota::WriteQuota;
 /// How long after the start of a commit the client may still ask whether it has succeeded. Later, the outcome is
 /// reported as unknown. Garbage collection must retain the primary key's commit record at least this long.
 ///
+/// An undecided commit starts anew whenever flow control refuses it within its catalog lease.
+///
 /// It exceeds the sum of the default `operation_timeout` and `outcome_grace`.
 pub const COMMIT_MEMORY: Duration = Duration::from_secs(22);
 

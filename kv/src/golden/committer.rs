@@ -49,6 +49,7 @@ impl super::Script for Script {
             "cleared" => Event::Cleared(next(args, "id")?),
             "refused" => Event::Refused(next(args, "id")?, error(&next::<String>(args, "error")?)?),
             "again" => Event::Again(next(args, "id")?, Duration::from_millis(key(args, "ms")?)),
+            "throttled" => Event::Throttled(next(args, "id")?, Duration::from_millis(key(args, "ms")?)),
             "lost" => Event::Lost(next(args, "id")?),
             "timestamp" => Event::Timestamp(Ok(Timestamp(next(args, "timestamp")?))),
             "fenced" => Event::Timestamp(Err(Error::Fenced)),
@@ -70,8 +71,9 @@ impl super::Script for Script {
 impl Script {
     fn step(&mut self, event: Event) -> Outcome {
         let committer = self.committer.as_mut().ok_or("begin first")?;
+        let restart = committer.restarts_time(&event).then(|| "the time starts anew".to_string());
         let effects = committer.step(event);
-        Ok(effects.iter().map(show).collect::<Vec<_>>().join("\n"))
+        Ok(restart.into_iter().chain(effects.iter().map(show)).collect::<Vec<_>>().join("\n"))
     }
 }
 

@@ -554,6 +554,54 @@ async fn a_transaction_spills_early_after_flow_control_has_refused_a_write() {
     large.commit(CommitOptions::default()).await.unwrap();
 }
 
+/// Buffers `rows` rows that each take a request of their own.
+async fn begin_large(client: &Client, rows: u64) -> Txn {
+    let txn = client.begin().await.unwrap();
+    (0..rows).for_each(|n| txn.put(key(n), Bytes::from(vec![7; 400_000])).unwrap());
+    txn
+}
+
+fn within_lease(end: Timestamp) -> CommitOptions {
+    CommitOptions { max_commit_ts: Some(crate::CommitBound::new(move || end)), ..CommitOptions::default() }
+}
+
+#[tokio::test]
+async fn a_buffered_commit_waits_for_flow_control_beyond_its_deadline() {
+    // A one-phase, an async and a two-phase commit.
+    for rows in [1, 2, 4] {
+        let local = LocalKv::start_in_virtual_time(&[], ClientConfig::default());
+        let config = ClientConfig { operation_timeout: Duration::from_secs(2), ..ClientConfig::default() };
+        let (client, rpc) = throttled_client(&local, config);
+        let txn = begin_large(&client, rows).await;
+
+        // Each refusal asks for a pause of 100 ms.
+        rpc.refusals.store(40, Ordering::SeqCst);
+        txn.commit(within_lease(Timestamp::MAX)).await.unwrap();
+        assert_eq!(committed_rows(&local.client).await.len() as u64, rows);
+    }
+}
+
+#[tokio::test]
+async fn an_interrupt_or_the_end_of_its_lease_ends_a_commit_that_waits_for_flow_control() {
+    let local = LocalKv::start_in_virtual_time(&[], ClientConfig::default());
+    let config = ClientConfig { operation_timeout: Duration::from_secs(2), ..ClientConfig::default() };
+    let (client, rpc) = throttled_client(&local, config);
+    rpc.refusals.store(u64::MAX, Ordering::SeqCst);
+
+    let txn = begin_large(&client, 4).await;
+    let interrupt = async {
+        local.clock.sleep(Duration::from_secs(3)).await;
+        txn.commit_gate().close()
+    };
+    let (outcome, may_be_decided) = futures::future::join(txn.commit(within_lease(Timestamp::MAX)), interrupt).await;
+    assert!(matches!(outcome, Err(Error::Unavailable(reason)) if reason.contains("interrupted")));
+    assert!(!may_be_decided);
+
+    let txn = begin_large(&client, 1).await;
+    let outcome = txn.commit(within_lease(txn.start_ts())).await;
+    assert!(matches!(outcome, Err(Error::Unavailable(reason)) if reason.contains("behind with flushes")));
+}
+
 #[tokio::test]
 async fn a_rollback_to_a_savepoint_does_not_wait_for_flow_control_without_end() {
     let config = ClientConfig { spill_bytes: 0, operation_timeout: Duration::from_secs(2), ..ClientConfig::default() };

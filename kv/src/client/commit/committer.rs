@@ -32,6 +32,10 @@
 //! duplicates. If a 1PC fails after one of its responses was lost, or a commit is still unanswered at the deadline, the
 //! committer rolls back the primary. That either reports the commit or makes it impossible.
 //!
+//! Flow control may refuse prewrites for any length of time. Each refusal that shows the transaction to be undecided
+//! starts the commit's time anew. Until the primary is locked, the other refused requests wait for it, because
+//! heartbeats keep only a primary lock alive.
+//!
 //! A large transaction that has already written all its locks (`spill.rs`) skips Prewriting, and starts at Timestamp.
 //!
 //! The committer knows nothing of regions. It asks for runs (index ranges) of mutations to be sent, and its caller
@@ -50,6 +54,9 @@ use crate::Error;
 const MAX_ASYNC_COMMIT_KEYS: usize = 256;
 /// Maximum total bytes of an async commit's keys, which the primary lock lists.
 const MAX_ASYNC_COMMIT_KEY_BYTES: usize = 16 << 10;
+/// Maximum total bytes of an async commit's values. Flow control may delay more for long, and no reader can pass the
+/// locks of an async commit.
+const MAX_ASYNC_COMMIT_VALUE_BYTES: usize = 1 << 20;
 
 /// Identifies a request, so that its response can be matched to it.
 pub type SendId = u32;
@@ -170,6 +177,8 @@ pub enum Event {
     Refused(SendId, Error),
     /// The request was certainly not executed. Send it again after at least this pause.
     Again(SendId, Duration),
+    /// Like `Again`, for a prewrite that flow control has refused while the commit's catalog lease still held.
+    Throttled(SendId, Duration),
     /// The response was lost. The request may have been executed, or may still be.
     Lost(SendId),
     /// The result of `Effect::TakeTimestamp`: the commit timestamp, or the reason why the transaction cannot commit.
@@ -232,6 +241,8 @@ pub struct Committer {
     phase: CommitPhase,
     in_flight_requests: BTreeMap<SendId, InFlightRequest>,
     prewritten_ranges: Vec<MutationRange>,
+    /// Those of `in_flight_requests` that flow control has refused, and that are sent again once the primary is locked.
+    requests_awaiting_primary: Vec<SendId>,
     /// The protocol to use instead of 1PC if the transaction needs more than one request.
     fallback_protocol: Protocol,
     /// Whether async-commit prewrites were sent, so that the transaction is committed once all of them succeed.
@@ -258,13 +269,17 @@ impl Committer {
         assert!(!mutations.is_empty(), "a transaction without writes needs no commit");
 
         let key_bytes: usize = mutations.iter().map(|mutation| mutation.key.len()).sum();
-        let fits_async_commit = mutations.len() <= MAX_ASYNC_COMMIT_KEYS && key_bytes <= MAX_ASYNC_COMMIT_KEY_BYTES;
+        let value_bytes: usize = mutations.iter().map(|mutation| mutation.value.len()).sum();
+        let fits_async_commit = mutations.len() <= MAX_ASYNC_COMMIT_KEYS
+            && key_bytes <= MAX_ASYNC_COMMIT_KEY_BYTES
+            && value_bytes <= MAX_ASYNC_COMMIT_VALUE_BYTES;
         let fallback_protocol = if fits_async_commit && allows_one_pc { Protocol::Async } else { Protocol::TwoPc };
         Committer {
             mutations,
             phase: CommitPhase::Prewriting,
             in_flight_requests: BTreeMap::new(),
             prewritten_ranges: Vec::new(),
+            requests_awaiting_primary: Vec::new(),
             fallback_protocol,
             is_async_commit: false,
             fell_back_to_2pc: false,
@@ -301,6 +316,15 @@ impl Committer {
     /// Returns whether the commit is in its prewrite phase.
     pub fn is_prewriting(&self) -> bool {
         matches!(self.phase, CommitPhase::Prewriting)
+    }
+
+    /// Returns whether the commit's time starts anew with `event`, which has not been handled yet. That takes a refusal
+    /// by flow control, and the certainty that the transaction has not committed.
+    pub fn restarts_time(&self, event: &Event) -> bool {
+        let Event::Throttled(id, _) = event else { return false };
+        let Some(request) = self.in_flight_requests.get(id) else { return false };
+        let may_be_decided = self.is_one_pc_response_lost || (self.is_async_commit && request.may_have_executed);
+        self.is_prewriting() && !may_be_decided
     }
 
     /// Handles an event, and returns the effects to perform.
@@ -357,6 +381,7 @@ impl Committer {
             Event::Cleared(id) => self.resend_prewrite(id, None, false, effects),
             Event::Again(id, least) => self.resend_prewrite(id, Some(least), false, effects),
             Event::Lost(id) => self.resend_prewrite(id, Some(Duration::ZERO), true, effects),
+            Event::Throttled(id, least) => self.on_throttled(id, least, effects),
             Event::Refused(id, error) => {
                 // This attempt wrote nothing, but a lost one may have. Its keys are then rolled back too.
                 if let Some(request) = self.in_flight_requests.remove(&id)
@@ -376,9 +401,28 @@ impl Committer {
         }
     }
 
+    /// Sends the prewrite `id` again after flow control has refused it, unless it has to wait for the primary's.
+    fn on_throttled(&mut self, id: SendId, least: Duration, effects: &mut Vec<Effect>) {
+        let is_primary_locked = self.prewritten_ranges.iter().any(|run| run.start == 0);
+        let Some(request) = self.in_flight_requests.get_mut(&id) else { return };
+        // The store has answered, so the earlier attempts are no reason for a longer timeout.
+        request.attempts = 1;
+        if is_primary_locked || request.mutation_range.start == 0 {
+            self.resend_prewrite(id, Some(least), false, effects);
+        } else {
+            self.requests_awaiting_primary.push(id);
+        }
+    }
+
     /// Records that the prewrite `id` has locked its keys. After the last one, goes on to decide the commit.
     fn on_prewritten(&mut self, id: SendId, min_commit_ts: Timestamp, effects: &mut Vec<Effect>) {
         let Some(request) = self.in_flight_requests.remove(&id) else { return };
+        if request.mutation_range.start == 0 {
+            for waiting in std::mem::take(&mut self.requests_awaiting_primary) {
+                self.resend_prewrite(waiting, None, false, effects);
+            }
+        }
+
         self.prewritten_ranges.push(request.mutation_range);
         self.min_commit_ts = self.min_commit_ts.max(min_commit_ts);
         if !self.in_flight_requests.is_empty() {

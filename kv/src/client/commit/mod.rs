@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -215,13 +215,11 @@ pub(crate) async fn run_commit(mut job: CommitParams) -> Result<Timestamp, Error
         mutations: committer.mutations().to_vec(),
         params: job,
         is_one_pc_declined: false.into(),
+        throttled_lock_ttl_ms: AtomicU64::new(0),
     });
     let client = driver.params.client.clone();
 
-    // After `last_deadline` the primary's commit record may be deleted, and a committed transaction could look rolled
-    // back.
-    let last_deadline = client.inner.clock.now() + COMMIT_MEMORY;
-    let mut deadline = Deadline(client.new_operation_deadline().0.min(last_deadline));
+    let (mut deadline, mut last_deadline) = new_commit_deadlines(&client);
     let mut has_asked_primary = false;
 
     // Tells whether one lock of a younger transaction has blocked this commit for too long.
@@ -269,6 +267,9 @@ pub(crate) async fn run_commit(mut job: CommitParams) -> Result<Timestamp, Error
                 // The usual case: one request, and nothing else to wait for.
                 effect if in_flight.is_empty() && queue.is_empty() && !committer.holds_locks() => {
                     let event = driver.clone().perform_requested_io(effect, deadline).await;
+                    if committer.restarts_time(&event) {
+                        (deadline, last_deadline) = new_commit_deadlines(&client);
+                    }
                     step_committer(&mut committer, &mut queue, event);
                 }
                 effect => in_flight.push(driver.clone().perform_requested_io(effect, deadline).map(Some).boxed()),
@@ -282,7 +283,12 @@ pub(crate) async fn run_commit(mut job: CommitParams) -> Result<Timestamp, Error
         }
 
         match next_completed_request(&mut in_flight).await {
-            Some(Some(event)) => step_committer(&mut committer, &mut queue, event),
+            Some(Some(event)) => {
+                if committer.restarts_time(&event) {
+                    (deadline, last_deadline) = new_commit_deadlines(&client);
+                }
+                step_committer(&mut committer, &mut queue, event);
+            }
             Some(None) => heartbeat_armed = false,
             None if queue.is_empty() => {
                 return Err(Error::CommitUnknown("the committer stopped without an outcome".into()));
@@ -290,6 +296,13 @@ pub(crate) async fn run_commit(mut job: CommitParams) -> Result<Timestamp, Error
             None => {}
         }
     }
+}
+
+/// Returns the deadline of a commit that starts now, and the latest one that it can get to find out its outcome. After
+/// that the primary's commit record may be deleted, and a committed transaction could look rolled back.
+fn new_commit_deadlines(client: &Client) -> (Deadline, crate::Instant) {
+    let last_deadline = client.inner.clock.now() + COMMIT_MEMORY;
+    (Deadline(client.new_operation_deadline().0.min(last_deadline)), last_deadline)
 }
 
 /// Waits until one of `requests` completes. Requests to the node's own store that start in the same poll are handed to
@@ -314,6 +327,8 @@ struct CommitDriver {
     /// Whether a leader has refused to validate the reads as part of a 1PC. The separate validation then fetches a new
     /// timestamp from PD, because the leader may already have served reads above `SerializableReads::commit_begin_ts`.
     is_one_pc_declined: AtomicBool,
+    /// The TTL of new locks as of the last refusal by flow control, or zero. A TTL counts from the start timestamp.
+    throttled_lock_ttl_ms: AtomicU64,
     mutations: Vec<Mutation>,
 }
 
@@ -537,12 +552,13 @@ impl CommitDriver {
                 || self.params.lock_lease_end.is_some(),
             "row locks without a lease are verified between two phases"
         );
+        let ttl_ms = self.params.lock_ttl.as_millis() as u64;
         let request = PrewriteRequest {
             allows_runs: protocol == Protocol::TwoPc && run.len() >= self.params.client.min_run_keys(),
             mutations: self.mutations[run].to_vec(),
             primary: self.primary().clone(),
             start_ts: self.params.start_ts.0,
-            ttl_ms: self.params.lock_ttl.as_millis() as u64,
+            ttl_ms: ttl_ms.max(self.throttled_lock_ttl_ms.load(Ordering::Relaxed)),
             min_commit_ts: min_commit_ts.0,
             max_commit_ts: self.max_commit_ts(!reads.is_empty()).map_or(0, |bound| bound.0),
             try_one_pc: protocol == Protocol::OnePc,
@@ -566,8 +582,10 @@ impl CommitDriver {
             self.params.gate.record_no_effect();
         }
 
+        let is_throttled = attempt.is_throttled();
         let reply = match self.reply_or_retry_event(id, attempt)? {
             Ok(reply) => reply,
+            Err(Event::Again(_, pause)) if is_throttled => return Ok(self.event_for_throttling(id, pause).await),
             Err(event) => return Ok(event),
         };
 
@@ -575,6 +593,27 @@ impl CommitDriver {
             return Err(unexpected_response_error("prewrite"));
         };
         self.event_for_prewrite_response(id, response, is_async, !reads.is_empty(), deadline).await
+    }
+
+    /// Returns the event for a prewrite that flow control has refused.
+    ///
+    /// Only a commit within a catalog lease may take more time. The lease keeps the primary's table from being deleted,
+    /// and its session can interrupt the wait.
+    async fn event_for_throttling(&self, id: SendId, pause: Duration) -> Event {
+        let Some(bound) = &self.params.max_commit_ts else { return Event::Again(id, pause) };
+        match self.params.client.timestamp().await {
+            Ok(now) if now < bound.now() => {
+                self.throttled_lock_ttl_ms.fetch_max(self.lock_ttl_ms_at(now), Ordering::Relaxed);
+                Event::Throttled(id, pause)
+            }
+            _ => Event::Again(id, pause),
+        }
+    }
+
+    /// Returns the TTL of a lock that is written or extended at `now`. It includes the transaction's age.
+    fn lock_ttl_ms_at(&self, now: Timestamp) -> u64 {
+        let age_ms = now.physical_ms().saturating_sub(self.params.start_ts.physical_ms());
+        age_ms + self.params.client.inner.config.lock_ttl_for_key_count(self.mutations.len()).as_millis() as u64
     }
 
     fn pass_gate(&self, may_decide: bool) -> Result<(), Error> {
@@ -821,14 +860,12 @@ impl CommitDriver {
         let lock_ttl = client.inner.config.lock_ttl;
         client.inner.clock.sleep(lock_ttl / 3).await;
 
-        // A TTL counts from the start timestamp, so it includes the transaction's age.
         let now = client.timestamp().await.ok()?;
-        let age_ms = now.physical_ms().saturating_sub(self.params.start_ts.physical_ms());
         let request = || {
             Body::HeartbeatTxn(HeartbeatTxnRequest {
                 primary: self.primary().clone(),
                 start_ts: self.params.start_ts.0,
-                ttl_ms: age_ms + client.inner.config.lock_ttl_for_key_count(self.mutations.len()).as_millis() as u64,
+                ttl_ms: self.lock_ttl_ms_at(now),
             })
         };
         if let Err(error) = client.call(self.primary(), deadline, request).await {

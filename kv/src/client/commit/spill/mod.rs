@@ -74,8 +74,8 @@ use crate::{
     planted::Planted,
 };
 
-/// The most that a transaction buffers while flow control refuses writes. A commit has to send its buffer within a
-/// fixed time, whereas a spill may take as long as the stores need.
+/// The most that a transaction buffers while flow control refuses writes. A spill slows the statement that
+/// writes the rows, and leaves little to hold in memory and to send at the commit.
 const THROTTLED_SPILL_BYTES: usize = 2 * MAX_REQUEST_BYTES;
 /// The pause before a finished transaction's locks are resolved anew, after flow control has outlasted an attempt.
 const THROTTLED_RESOLVE_PAUSE: Duration = Duration::from_secs(1);
