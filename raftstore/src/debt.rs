@@ -10,8 +10,8 @@
 //!                                     │ no snapshots          │                  │
 //! ```
 //!
-//! A reader must end the locks of a finished transaction, often many at once. So heavy proposals that end locks pass up
-//! to a debt of 125. The rest is left to small writes, which a scan over a large transaction's locks would else stop.
+//! A writer must end the locks of a finished transaction, often many at once. So heavy proposals that end locks pass up
+//! to a debt of 125. The rest is left to small writes. Readers then go on without ending the locks.
 //!
 //! PD's region is exempt at each level. It adds some hundred bytes a second.
 //!

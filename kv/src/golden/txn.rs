@@ -283,7 +283,8 @@ fn check(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
         pass_ts: key(args, "pass")?,
     };
 
-    let (batch, response) = txn::check_txn(reader, &request)?;
+    let are_writes_delayed = false;
+    let (batch, response) = txn::check_txn(reader, &request, are_writes_delayed)?;
     let answer = match (&response.error, response.outcome) {
         (Some(error), _) => show_error(error),
         (None, Some(Fate::CommitTs(ts))) => format!("committed at {ts}"),

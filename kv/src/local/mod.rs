@@ -13,7 +13,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -31,6 +31,7 @@ use proto::{
 };
 use raftstore::{
     Instant, MonotonicClock, ProposeError, RegionSnapshot, ReplicaStatus, ReplicaView, Target,
+    debt::{RegionDebt, flow_control_error},
     engine::{
         Cf, Engine, EngineError, Observer, Snapshot, SortedRecords, WriteBatch, WriteOp, memory::MemoryEngine, run::Run,
     },
@@ -115,6 +116,8 @@ impl LocalKv {
             replication_gate: Default::default(),
             refuse_every_nth_proposal: AtomicU64::new(0),
             proposal_count: AtomicU64::new(0),
+            debt: Mutex::default(),
+            is_overloaded: AtomicBool::new(false),
         });
 
         let service = Service::new(store.clone(), pd.clone(), clock.clone(), spawn.clone(), scan).plant(config.plant);
@@ -180,6 +183,10 @@ struct LocalStore {
     /// One in this many proposals is refused; zero means none.
     refuse_every_nth_proposal: AtomicU64,
     proposal_count: AtomicU64,
+    /// The debt that all regions report.
+    debt: Mutex<RegionDebt>,
+    /// Whether all proposals are refused, as by flow control.
+    is_overloaded: AtomicBool,
 }
 
 impl LocalStore {
@@ -241,6 +248,10 @@ impl RegionStore for LocalStore {
         self.leader_election_state.lock().clone()
     }
 
+    fn region_debt(&self, _region: RegionId) -> RegionDebt {
+        *self.debt.lock()
+    }
+
     fn replication(&self, _: RegionId) -> Option<crate::Replication> {
         None
     }
@@ -299,6 +310,10 @@ impl RegionStore for LocalStore {
         // A test may hold proposals back, as if replication were slow.
         if self.replication_gate.try_read().is_err() {
             drop(self.replication_gate.read().await);
+        }
+
+        if self.is_overloaded.load(Ordering::SeqCst) {
+            return Err(flow_control_error(target.region).into());
         }
 
         // A test may have every n-th proposal refused, as after a region split.

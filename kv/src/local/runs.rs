@@ -41,15 +41,20 @@ fn has_runs(local: &LocalKv) -> bool {
     !local.store.engine.snapshot().runs().is_empty()
 }
 
-/// Sets `LOCK_RUN_KEYS` to "new" like a client that dies after the commit of its primary, and so leaves its run behind.
-async fn commit_only_primary(local: &LocalKv) {
+/// Locks the primary and `LOCK_RUN_KEYS` with the value "new". Returns the start timestamp.
+async fn prewrite_all(local: &LocalKv) -> Timestamp {
     let start_ts = local.pd.now();
     let put = |key| Mutation { kind: MutationKind::Put as i32, key, value: "new".into(), ..Default::default() };
     for mutations in [vec![put(PRIMARY)], LOCK_RUN_KEYS.map(Bytes::from).map(put).to_vec()] {
         let first = mutations[0].key.clone();
         call_store(local, &first, Body::Prewrite(PrewriteRequest { mutations, ..prewrite_request(start_ts) })).await;
     }
-    let start_ts = start_ts.0;
+    start_ts
+}
+
+/// Sets `LOCK_RUN_KEYS` to "new" like a client that dies after the commit of its primary, and so leaves its run behind.
+async fn commit_only_primary(local: &LocalKv) {
+    let start_ts = prewrite_all(local).await.0;
     let commit_ts = local.pd.now().0;
     let commit = CommitRequest { start_ts, commit_ts, keys: vec![PRIMARY], ..Default::default() };
     call_store(local, &PRIMARY, Body::Commit(commit)).await;
@@ -58,6 +63,57 @@ async fn commit_only_primary(local: &LocalKv) {
 
 async fn read(local: &LocalKv) -> Bytes {
     local.client.begin().await.unwrap().get(b"l").await.unwrap().unwrap()
+}
+
+/// Returns the values of `LOCK_RUN_KEYS` as a scan finds them.
+async fn scan_values(local: &LocalKv) -> Vec<Bytes> {
+    let txn = local.client.begin().await.unwrap();
+    let mut scan = txn.scan(crate::ScanOptions::default());
+    let mut rows = BTreeMap::<Bytes, Bytes>::new();
+    while let Some(page) = scan.next_page().await.unwrap() {
+        rows.extend(page.rows);
+    }
+    rows.remove(&b"a"[..]);
+    rows.into_values().collect()
+}
+
+#[tokio::test]
+async fn reads_see_a_commit_whose_locks_flow_control_leaves_in_place() {
+    let local = start_store(PlantedSlot::default()).await;
+    commit_only_primary(&local).await;
+    local.store.is_overloaded.store(true, Ordering::SeqCst);
+
+    assert_eq!(scan_values(&local).await, ["new"; 3]);
+    assert_eq!(read(&local).await, "new");
+    assert!(has_runs(&local));
+}
+
+#[tokio::test]
+async fn reads_pass_a_rollback_whose_locks_flow_control_leaves_in_place() {
+    let local = start_store(PlantedSlot::default()).await;
+    let start_ts = prewrite_all(&local).await.0;
+    let rollback = proto::wire::RollbackRequest { keys: vec![PRIMARY], start_ts };
+    call_store(&local, &PRIMARY, Body::Rollback(rollback)).await;
+    local.store.is_overloaded.store(true, Ordering::SeqCst);
+
+    assert_eq!(scan_values(&local).await, ["old"; 3]);
+    assert_eq!(read(&local).await, "old");
+    assert!(has_runs(&local));
+}
+
+#[tokio::test]
+async fn a_read_pushes_a_two_phase_commit_while_writes_are_delayed() {
+    let local = start_store(PlantedSlot::default()).await;
+    let start_ts = prewrite_all(&local).await.0;
+    let commit_ts = local.pd.now().0;
+    local.store.debt.lock().quorum = raftstore::debt::HIGH_DEBT;
+    assert_eq!(read(&local).await, "old");
+
+    let commit = CommitRequest { start_ts, commit_ts, keys: vec![PRIMARY], ..Default::default() };
+    let kv_response::Body::Commit(response) = call_store(&local, &PRIMARY, Body::Commit(commit)).await else {
+        panic!("not the answer to a commit");
+    };
+    assert!(matches!(response.error.and_then(|error| error.kind), Some(key_error::Kind::CommitTsTooLow(_))));
 }
 
 async fn a_cached_row_yields_to_a_run(local: LocalKv) -> bool {

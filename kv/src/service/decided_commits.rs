@@ -3,12 +3,39 @@
 //! That takes a Raft round, and nobody has to wait for it. A reader takes the value from the lock. The row lock goes to
 //! its next waiter at once, with that value and the commit timestamp; the waiter's prewrite still waits for the latch.
 //! The commit of a two-phase primary is never among them, because it is the decision.
+//!
+//! Flow control may postpone that work for long. So the store also remembers the transactions whose locks it was
+//! refused to commit, and readers take their values from the locks too.
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 use proto::{Timestamp, wire::CommitRequest};
+
+/// The number of postponed commits that are remembered. A reader that meets a forgotten one names it again.
+const MAX_POSTPONED_COMMITS: usize = 256;
+
+/// The start and commit timestamps of the last committed transactions whose locks flow control has left in place.
+#[derive(Default)]
+pub(super) struct PostponedCommits(RwLock<VecDeque<(Timestamp, Timestamp)>>);
+
+impl PostponedCommits {
+    pub(super) fn insert(&self, start_ts: Timestamp, commit_ts: Timestamp) {
+        let mut commits = self.0.write();
+        commits.retain(|(other, _)| *other != start_ts);
+        commits.truncate(MAX_POSTPONED_COMMITS - 1);
+        commits.push_front((start_ts, commit_ts));
+    }
+
+    pub(super) fn remove(&self, start_ts: Timestamp) {
+        self.0.write().retain(|(other, _)| *other != start_ts);
+    }
+
+    pub(super) fn append_to(&self, commits: &mut Vec<(Timestamp, Timestamp)>) {
+        commits.extend(self.0.read().iter().copied());
+    }
+}
 
 /// The decided commits that hold their latches on this store.
 #[derive(Default)]

@@ -100,7 +100,7 @@ impl RequestContext<'_> {
         };
 
         // A lock whose transaction is durably committed does not block the read, which takes the value from it.
-        let commits = self.inner.caches.decided_commits.start_and_commit_timestamps();
+        let commits = self.known_commits();
         let bypass = BypassedLocks { commits, ..bypassed_locks(request.own, request.passed) };
         let misses = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
         let uncached_keys = Vec::from_iter(misses.map(|(key, _)| key.clone()).take(MAX_FILLS_PER_REQUEST));
@@ -113,6 +113,23 @@ impl RequestContext<'_> {
         let value_len = |key: &Bytes| pairs.iter().find(|pair| pair.key == *key).map_or(0, |pair| pair.value.len());
         self.queue_rows_for_caching(uncached_keys.iter().map(|key| (key, value_len(key))));
         Ok(reply_with_body(Body::Get(GetResponse { lease_index, ..response })))
+    }
+
+    /// Returns the start and commit timestamps of the committed transactions that are known to have locks here.
+    pub(super) fn known_commits(&self) -> Vec<(Timestamp, Timestamp)> {
+        let mut commits = self.inner.caches.decided_commits.start_and_commit_timestamps();
+        self.inner.caches.postponed_commits.append_to(&mut commits);
+        commits
+    }
+
+    /// Returns the locks that do not block a scan outside the row cache.
+    pub(super) fn locks_bypassed_by(&self, request: &ScanRequest) -> BypassedLocks {
+        let mut locks = bypassed_locks(request.own, request.passed.clone());
+        // A scan for changes would return the value of a lock even if it was committed before them.
+        if request.changed_after == 0 {
+            self.inner.caches.postponed_commits.append_to(&mut locks.commits);
+        }
+        locks
     }
 
     /// Reads as many of the first `keys` at `read_ts` as fit into a response. Fails at the first blocking lock or
@@ -180,7 +197,7 @@ impl RequestContext<'_> {
 
     /// Scans one page of `range` from the engine, without the caches.
     pub(super) fn scan_engine_page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
-        let bypass = bypassed_locks(request.own, request.passed.clone());
+        let bypass = self.locks_bypassed_by(request);
         let page = if request.pushdown.is_empty() {
             scan_key_value_page(snapshot, range, request, &bypass)
         } else {

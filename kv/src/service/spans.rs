@@ -187,7 +187,7 @@ impl RequestContext<'_> {
         check_spans(&region, &spans)?;
 
         // A lock whose transaction is durably committed does not block the scan, which takes the value from it.
-        pages.bypassed_locks.commits = self.inner.caches.decided_commits.start_and_commit_timestamps();
+        pages.bypassed_locks.commits = self.known_commits();
         self.read_spans(spans, pages, snapshot).await
     }
 

@@ -7,10 +7,10 @@ use proto::{
         CheckSecondariesRequest, CheckSecondariesResponse, CheckTxnRequest, CheckTxnResponse, CommitRequest,
         CommitResponse, DiskRoom, HeartbeatTxnRequest, HeartbeatTxnResponse, KeyError, Mutation, MutationKind,
         NewestReads, PrewriteRequest, RegionError, ResolveRequest, ResolveResponse, RollbackRequest, RollbackResponse,
-        RowLockMode, UnsafeDeleteRangeRequest, UnsafeDeleteRangeResponse, key_error, kv_response::Body,
+        RowLockMode, UnsafeDeleteRangeRequest, UnsafeDeleteRangeResponse, key_error, kv_response::Body, region_error,
     },
 };
-use raftstore::{ProposeError, RegionSnapshot, Target};
+use raftstore::{ProposeError, RegionSnapshot, Target, debt::HIGH_DEBT};
 
 use crate::{
     Reply, SortedRun,
@@ -330,8 +330,9 @@ impl RequestContext<'_> {
 
         let refuse = |error| CheckTxnResponse { outcome: None, passed: false, error: Some(error) };
         let keys = std::slice::from_ref(&request.primary);
+        let are_writes_delayed = self.inner.store.region_debt(self.addressed_region.region).quorum >= HIGH_DEBT;
         let evaluate = |reader: &Reader<'_>| {
-            let (batch, response) = txn::check_txn(reader, &request)?;
+            let (batch, response) = txn::check_txn(reader, &request, are_writes_delayed)?;
             let skips_push = response.passed && self.inner.planted_bug.has(Planted::SkipMinCommitTsPush);
             Ok((if skips_push { Batch::default() } else { batch }, response))
         };
@@ -373,13 +374,29 @@ impl RequestContext<'_> {
         // woken.
         self.add_durably_locked_row_keys(&mut request);
         let ending_txn = Some(Timestamp(request.start_ts));
-        let response =
-            self.run_write_command(&request.keys, ending_txn, |reader| txn::resolve(reader, &request), refuse).await?;
+        let outcome =
+            self.run_write_command(&request.keys, ending_txn, |reader| txn::resolve(reader, &request), refuse).await;
+        self.update_postponed_commits(&request, outcome.as_ref().err());
+        let response = outcome?;
 
         if is_paced {
             self.pause_after_bulk_work(ThrottledWorkKind::Resolve, started_at, request.keys.len()).await;
         }
         Ok(reply_with_body(Body::Resolve(ResolveResponse { resume_key, ..response })))
+    }
+
+    /// Lets readers see through the locks of a committed transaction, from when flow control refuses to resolve them
+    /// until it lets a resolve pass.
+    fn update_postponed_commits(&self, request: &ResolveRequest, error: Option<&RegionError>) {
+        let commits = &self.inner.caches.postponed_commits;
+        let start_ts = Timestamp(request.start_ts);
+        match error.map(|error| &error.kind) {
+            None => commits.remove(start_ts),
+            Some(Some(region_error::Kind::ServerBusy(busy))) if busy.is_throttled && request.commit_ts > 0 => {
+                commits.insert(start_ts, Timestamp(request.commit_ts));
+            }
+            Some(_) => {}
+        }
     }
 
     pub(super) async fn txn_heartbeat(&self, request: HeartbeatTxnRequest) -> Result<Reply, RegionError> {

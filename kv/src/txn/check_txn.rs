@@ -14,7 +14,14 @@ use super::{key_error, put_rollback_record};
 
 /// Determines a transaction's status from its primary key, and rolls it back if its TTL has expired at `current_ts`. An
 /// expired async commit is not rolled back, because it may have succeeded: the caller must check its other keys.
-pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batch, CheckTxnResponse), MvccError> {
+///
+/// A reader pushes a spilled transaction above its snapshot. If `are_writes_delayed`, any two-phase commit may be as
+/// slow, and is pushed too.
+pub fn check_txn(
+    reader: &Reader<'_>,
+    request: &CheckTxnRequest,
+    are_writes_delayed: bool,
+) -> Result<(Batch, CheckTxnResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let now = Timestamp(request.current_ts);
     let primary = &request.primary;
@@ -34,8 +41,10 @@ pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batc
         } else {
             let expires_at_ms = start_ts.physical_ms().saturating_add(lock.ttl_ms);
 
-            // The reader may pass a large transaction's locks, because that now has to commit above its snapshot.
-            passed = lock.spilled.is_some() && request.pass_ts != 0;
+            // The reader may pass the locks, because their transaction now has to commit above its snapshot. That never
+            // holds for an async commit, whose timestamp the locks have fixed.
+            let is_slow = lock.spilled.is_some() || (are_writes_delayed && lock.secondaries.is_none());
+            passed = is_slow && request.pass_ts != 0;
             let min_commit_ts = Timestamp(request.pass_ts).next();
             if passed && lock.min_commit_ts < min_commit_ts {
                 batch.put(Cf::Lock, primary.clone(), Lock { min_commit_ts, ..lock }.encode());

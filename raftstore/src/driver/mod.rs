@@ -17,6 +17,10 @@
 //! The loop leaves heavy entries to the apply thread, so that they delay neither the log nor the heartbeats. It never
 //! waits for that thread, for a flush or for a compaction. Their backlog is the store's [debt](crate::debt).
 //!
+//! A light entry's write can still wait for RocksDB: for a write of its write-ahead log, whose buffer all threads
+//! share, and for an ingestion, which keeps writers out until the manifest has it. If such a write hangs, the loop
+//! stalls as it does for the Raft log.
+//!
 //! While the loop is parked, a worker thread (such as a SQL session's) that queues an event calls `turn` itself. This
 //! is flat combining (Hendler et al., 2010), and saves a thread switch. A worker never writes the log, and applies only
 //! small entries of regions that this store leads. For everything else it wakes the loop.

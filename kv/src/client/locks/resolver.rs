@@ -6,6 +6,9 @@
 //! - If the owner is still running, the client waits. Once the lock's TTL has expired, it rolls the owner back.
 //! - If the owner is an expired async commit, the client determines the outcome from all its keys, and records it at
 //!   the primary.
+//!
+//! A read does not wait for flow control to let it end a lock. It ignores the locks of a transaction that was rolled
+//! back. Of one that has committed, the store remembers the refused request, and answers the read from the locks.
 
 use std::time::Duration;
 
@@ -21,12 +24,12 @@ use proto::{
 };
 
 use crate::{
-    Error,
+    Error, Reply,
     client::{
         Client,
         backoff::Backoff,
         read::{unexpected_key_error, unexpected_response_error},
-        route::Deadline,
+        route::{AttemptOutcome, Deadline},
     },
     error::KeyErrorClass,
     planted::Planted,
@@ -125,12 +128,8 @@ impl Client {
                 format!("key {} is locked by transaction {}", crate::error::format_key_ids(&lock.key), lock.start_ts)
             };
             match self.lock_owner_status(lock, wait.read_ts, deadline).await? {
-                TxnOutcome::Committed(commit_ts) => {
-                    self.resolve_lock(lock, commit_ts, wait.max_extra_locks_to_resolve, deadline).await
-                }
-                TxnOutcome::RolledBack => {
-                    self.resolve_lock(lock, Timestamp::ZERO, wait.max_extra_locks_to_resolve, deadline).await
-                }
+                TxnOutcome::Committed(commit_ts) => self.resolve_or_pass_lock(lock, commit_ts, wait, deadline).await,
+                TxnOutcome::RolledBack => self.resolve_or_pass_lock(lock, Timestamp::ZERO, wait, deadline).await,
                 // The owner can only commit after this read's snapshot, so the retry ignores its locks.
                 TxnOutcome::Above => {
                     wait.bypassed_txns.push(lock.start_ts);
@@ -145,6 +144,38 @@ impl Client {
                 }
             }
         })
+    }
+
+    /// Like [`Self::resolve_lock`], but a read goes on if flow control refuses that.
+    async fn resolve_or_pass_lock(
+        &self,
+        lock: &LockRecord,
+        commit_ts: Timestamp,
+        wait: &mut LockResolveState,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let neighbours = wait.max_extra_locks_to_resolve;
+        if wait.read_ts.is_none() {
+            return self.resolve_lock(lock, commit_ts, neighbours, deadline).await;
+        }
+
+        let mut backoff = Backoff::ROUTING;
+        let reason = loop {
+            let route = self.locate(&lock.key, deadline).await?;
+            let request = self.resolve_request(lock, commit_ts, neighbours);
+            let attempt = match self.send_once(&route, request, backoff.attempt_timeout(), deadline).await {
+                AttemptOutcome::Again { why, is_throttled: true, .. } => break why,
+                attempt => attempt,
+            };
+            if let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? {
+                return parse_resolve_reply(reply);
+            }
+        };
+
+        if commit_ts == Timestamp::ZERO {
+            wait.bypassed_txns.push(lock.start_ts);
+        }
+        self.back_off(&mut wait.backoff, Duration::ZERO, deadline, &reason).await
     }
 
     /// Returns the status of the transaction that owns `lock`, and ends the transaction if its TTL has expired. A large
@@ -307,26 +338,23 @@ impl Client {
         neighbours: u32,
         deadline: Deadline,
     ) -> Result<(), Error> {
+        let (_, reply) = self.call(&lock.key, deadline, || self.resolve_request(lock, commit_ts, neighbours)).await?;
+        parse_resolve_reply(reply)
+    }
+
+    fn resolve_request(&self, lock: &LockRecord, commit_ts: Timestamp, neighbours: u32) -> Body {
         let commit_ts = if self.has_planted_bug(Planted::DropSecondaryCommit) { Timestamp::ZERO } else { commit_ts };
+        let keys = vec![lock.key.clone()];
+        Body::Resolve(ResolveRequest { start_ts: lock.start_ts, commit_ts: commit_ts.0, keys, neighbours, range: None })
+    }
+}
 
-        let request = || {
-            let keys = vec![lock.key.clone()];
-            Body::Resolve(ResolveRequest {
-                start_ts: lock.start_ts,
-                commit_ts: commit_ts.0,
-                keys,
-                neighbours,
-                range: None,
-            })
-        };
-
-        let (_, reply) = self.call(&lock.key, deadline, request).await?;
-        let Some(kv_response::Body::Resolve(response)) = reply.response.body else {
-            return Err(unexpected_response_error("resolve"));
-        };
-        match response.error {
-            Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
-            None => Ok(()),
-        }
+fn parse_resolve_reply(reply: Reply) -> Result<(), Error> {
+    let Some(kv_response::Body::Resolve(response)) = reply.response.body else {
+        return Err(unexpected_response_error("resolve"));
+    };
+    match response.error {
+        Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
+        None => Ok(()),
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     planted::Planted,
     service::{
         RequestContext,
-        read::{bypassed_locks, page_reply, scan_error_reply},
+        read::{page_reply, scan_error_reply},
     },
 };
 
@@ -137,7 +137,7 @@ impl RequestContext<'_> {
 
         // The delta layer has the rows that are newer than the block. Bring it up to the read's timestamp.
         outdated_keys.retain(|key| part.contains(key));
-        let bypassed_locks = bypassed_locks(request.own, request.passed.clone());
+        let bypassed_locks = self.locks_bypassed_by(request);
         let delta_read = if self.inner.planted_bug.has(Planted::DeltaFromTheFuture) && outdated_keys.is_empty() {
             DeltaRead::Layer(Arc::clone(&cached_delta))
         } else {

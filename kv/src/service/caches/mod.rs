@@ -63,6 +63,8 @@ pub(super) struct Caches {
     /// The highest commit timestamp of the user rows that were written to the engine.
     pub(super) max_written_commit_ts: AtomicU64,
     pub(super) decided_commits: std::sync::Arc<super::decided_commits::InFlightDecidedCommits>,
+    /// The committed transactions whose locks stay for now, because of flow control.
+    pub(super) postponed_commits: super::decided_commits::PostponedCommits,
     pub(super) planted_bug: std::sync::OnceLock<PlantedSlot>,
 }
 

@@ -21,7 +21,7 @@ use crate::{
     },
     service::{
         RequestContext,
-        read::{MAX_PAGE_BYTES, bypassed_locks, page_reply, scan_error_reply, scan_spec_of},
+        read::{MAX_PAGE_BYTES, page_reply, scan_error_reply, scan_spec_of},
     },
 };
 
@@ -123,7 +123,7 @@ impl RequestContext<'_> {
         self.start_graph_build_if_needed(vectors, snapshot, range, &search.index)?;
 
         let read_ts = Timestamp(request.read_ts);
-        let bypass = bypassed_locks(request.own, request.passed.clone());
+        let bypass = self.locks_bypassed_by(request);
         let mut nearest = TopKNearestEntries::new(vectors, search)?;
 
         if let Some((part, keys)) = self.search_graph(range, read_ts, search, &mut nearest) {
