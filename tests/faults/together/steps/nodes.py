@@ -136,10 +136,12 @@ def add_and_remove_node(turn):
 
     def move_replica():
         region = turn.rng.choice(source.ctl("region", "list"))
-        if store not in voters(region):
-            source.call("ctl region move", region["id"], "--from", min(voters(region)), "--to", store)
+        # PD may already have given the fourth store a replica of it.
+        stores = {source.store(node) for node in range(n + 1)}
+        target = max(stores.difference(voters(region)), default=store)
+        source.call("ctl region move", region["id"], "--from", min(voters(region)), "--to", target)
 
-    insist("a replica moves to the fourth node", move_replica)
+    insist("a replica moves", move_replica)
     yield
 
     drained = turn.rng.choice([store, source.store(source.entry)])
