@@ -83,7 +83,7 @@ pub(crate) struct Backlog {
 
 /// A store's debt by cause, each from 0 to [`APPENDS_STOP_DEBT`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rating {
+pub(crate) struct DebtByCause {
     pub(crate) flush: u32,
     pub(crate) compaction: u32,
     pub(crate) apply: u32,
@@ -91,7 +91,7 @@ pub(crate) struct Rating {
     pub(crate) is_slow: bool,
 }
 
-impl Rating {
+impl DebtByCause {
     /// Returns the store's debt, which is that of the worst cause.
     pub(crate) fn debt(&self) -> u32 {
         self.flush.max(self.compaction).max(self.apply)
@@ -120,7 +120,7 @@ pub(crate) struct BacklogRater {
 
 impl BacklogRater {
     /// Rates a measurement that was taken `elapsed` after the previous one.
-    pub(crate) fn rate(&mut self, elapsed: Duration, backlog: &Backlog) -> Rating {
+    pub(crate) fn rate(&mut self, elapsed: Duration, backlog: &Backlog) -> DebtByCause {
         let engine = &backlog.engine;
         let is_same_flush = (1..=engine.immutable_memtables).contains(&self.immutable_memtables);
         self.flush_age = if is_same_flush { self.flush_age + elapsed } else { Duration::ZERO };
@@ -144,7 +144,7 @@ impl BacklogRater {
         let is_slow = flush.max(compaction).max(apply) >= HIGH_DEBT
             || self.flush_age.max(backlog.sync_age) >= SLOW_BACKGROUND_WORK
             || backlog.inline_apply_age >= SLOW_INLINE_APPLY;
-        Rating { flush, compaction, apply, is_slow }
+        DebtByCause { flush, compaction, apply, is_slow }
     }
 }
 
@@ -231,7 +231,7 @@ mod tests {
         backlog
     }
 
-    fn rate(change: impl FnOnce(&mut Backlog)) -> Rating {
+    fn rate(change: impl FnOnce(&mut Backlog)) -> DebtByCause {
         BacklogRater::default().rate(SECOND, &backlog(change))
     }
 

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use super::{Drivers, ThreadJoinGuard};
 use crate::{
     Event, Instant, MonotonicClock, StoreHandle,
-    debt::{Backlog, BacklogRater, LARGE_WRITES_STOP_DEBT, Rating},
+    debt::{Backlog, BacklogRater, DebtByCause, LARGE_WRITES_STOP_DEBT},
     engine::{Engine, EngineBacklog},
 };
 
@@ -145,8 +145,8 @@ impl Monitor {
     }
 
     /// Sets the metrics, and logs when large writes stop or go on.
-    fn publish(&self, rating: &Rating, previous_debt: u32) {
-        let Rating { flush, compaction, apply, .. } = *rating;
+    fn publish(&self, rating: &DebtByCause, previous_debt: u32) {
+        let DebtByCause { flush, compaction, apply, .. } = *rating;
         let metrics = self.handle.metrics_without_refresh();
         metrics.flush_debt.set(flush.into());
         metrics.compaction_debt.set(compaction.into());

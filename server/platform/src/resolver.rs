@@ -34,11 +34,11 @@ type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 #[derive(Clone)]
 pub struct Resolver {
     look_up: Arc<LookUp>,
-    names: Arc<Mutex<HashMap<String, Name>>>,
+    names: Arc<Mutex<HashMap<String, KnownName>>>,
 }
 
 #[derive(Default)]
-struct Name {
+struct KnownName {
     last_answer: Option<Vec<SocketAddr>>,
     /// All callers share one lookup, so a dead name server costs one thread for each name.
     running: Option<Lookup>,

@@ -9,7 +9,7 @@ use proto::wire::{
 use super::*;
 
 /// A PD whose store 1 leads two regions. Only the second has replicas on other stores.
-struct Scene {
+struct PdFixture {
     region: Arc<Region1>,
     pd: Service,
     now_ms: u64,
@@ -19,13 +19,13 @@ struct Scene {
     holders: Vec<u64>,
 }
 
-impl Scene {
-    async fn new(encryption: [StoreEncryption; 3]) -> Scene {
+impl PdFixture {
+    async fn new(encryption: [StoreEncryption; 3]) -> PdFixture {
         let region = Arc::new(Region1::default());
         let pd = lead(&region, 5, now(0)).await;
         let running =
             (1..).zip(encryption).map(|(id, kind)| Store { encryption: kind.into(), ..founder(id) }).collect();
-        let mut scene = Scene { region, pd, now_ms: 0, running, holders: vec![1, 2, 3] };
+        let mut scene = PdFixture { region, pd, now_ms: 0, running, holders: vec![1, 2, 3] };
         scene.pass(1).await;
         scene
     }
@@ -103,7 +103,7 @@ impl Scene {
 
 #[tokio::test]
 async fn a_node_that_is_wiped_twice_awaits_the_rebuild_of_both_stores_under_any_pd() {
-    let mut scene = Scene::new([Off; 3]).await;
+    let mut scene = PdFixture::new([Off; 3]).await;
     scene.wipe(3, 3, Off).await;
     assert_eq!(scene.pass(1).await, [4]);
     assert_eq!(scene.states(), [Up, Up, Down, Up]);
@@ -124,7 +124,7 @@ async fn a_node_that_is_wiped_twice_awaits_the_rebuild_of_both_stores_under_any_
 
 #[tokio::test]
 async fn the_cluster_is_not_ready_while_an_empty_directory_waits_for_a_silent_address() {
-    let mut scene = Scene::new([Off; 3]).await;
+    let mut scene = PdFixture::new([Off; 3]).await;
     scene.start_empty(3, Off).await.expect_err("store 3 has just reported");
     assert!(!scene.is_ready());
 
@@ -136,7 +136,7 @@ async fn the_cluster_is_not_ready_while_an_empty_directory_waits_for_a_silent_ad
 
 #[tokio::test]
 async fn the_old_directory_returns_during_and_after_the_rebuild() {
-    let mut scene = Scene::new([Off; 3]).await;
+    let mut scene = PdFixture::new([Off; 3]).await;
     let old = scene.wipe(3, 3, Off).await;
     let empty = scene.stop(4);
     scene.restart(&old);
@@ -161,7 +161,7 @@ async fn the_old_directory_returns_during_and_after_the_rebuild() {
 
 #[tokio::test]
 async fn a_delayed_heartbeat_only_delays_the_rebuild() {
-    let mut scene = Scene::new([Off; 3]).await;
+    let mut scene = PdFixture::new([Off; 3]).await;
     let old = scene.wipe(3, 3, Off).await;
     scene.report(&old).await;
     assert_eq!(scene.pass(6).await, [4]);
@@ -170,7 +170,7 @@ async fn a_delayed_heartbeat_only_delays_the_rebuild() {
 
 #[tokio::test]
 async fn members_that_swap_addresses_replace_nobody() {
-    let mut scene = Scene::new([Off; 3]).await;
+    let mut scene = PdFixture::new([Off; 3]).await;
     let third = scene.stop(3);
     let second = scene.stop(2);
     scene.restart(&Store { address: third.address, ..second });
@@ -180,7 +180,7 @@ async fn members_that_swap_addresses_replace_nobody() {
 
 #[tokio::test]
 async fn an_administrators_removal_is_for_good() {
-    let mut scene = Scene::new([Off; 3]).await;
+    let mut scene = PdFixture::new([Off; 3]).await;
     let old = scene.wipe(3, 3, Off).await;
     scene.holders = vec![1, 2, 4];
     scene.pass(1).await;
@@ -205,7 +205,7 @@ async fn a_node_without_a_key_joins_only_a_plain_cluster_or_in_a_plain_stores_pl
         ([Off, Off, Off], 9, Off, true),
         ([Off, Off, Off], 9, On, true),
     ] {
-        let mut scene = Scene::new(members).await;
+        let mut scene = PdFixture::new(members).await;
         scene.stop(3);
         scene.pass(6).await;
         let refusal = scene.start_empty(place, newcomer).await.err();
@@ -216,7 +216,7 @@ async fn a_node_without_a_key_joins_only_a_plain_cluster_or_in_a_plain_stores_pl
 
 #[tokio::test]
 async fn a_retired_plain_store_does_not_return_to_an_encrypted_cluster() {
-    let mut scene = Scene::new([On, On, Off]).await;
+    let mut scene = PdFixture::new([On, On, Off]).await;
     let old = scene.wipe(3, 3, On).await;
     scene.holders = vec![1, 2, 4];
     scene.pass(1).await;

@@ -25,7 +25,7 @@ enum Step {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Ended {
+struct EndedTransaction {
     xid: u64,
     /// Snapshots from this timestamp on count the transaction as ended.
     end_ts: Timestamp,
@@ -40,7 +40,7 @@ pub(super) struct XidLog {
     running: BTreeSet<u64>,
     open_steps: BTreeMap<StepId, Step>,
     next_step: StepId,
-    ended: VecDeque<Ended>,
+    ended: VecDeque<EndedTransaction>,
     capacity: usize,
     /// The log has dropped a transaction that snapshots below this timestamp may count as running.
     forgotten_until: Timestamp,
@@ -108,7 +108,7 @@ impl XidLog {
         {
             self.forgotten_until = oldest.max_end_ts;
         }
-        self.ended.push_back(Ended { xid, end_ts, max_end_ts, status });
+        self.ended.push_back(EndedTransaction { xid, end_ts, max_end_ts, status });
     }
 
     /// Returns the ids below `xmax` of the transactions that had not ended at `read_ts`. PD must have issued both
