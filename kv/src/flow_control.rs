@@ -37,7 +37,7 @@ const TINY_WRITE_BYTES: usize = 2 << 10;
 const BYTES_PER_SECOND_AT_UNIT_PRESSURE: f64 = (4 << 20) as f64;
 /// The highest debt that writes below [`LARGE_WRITE_BYTES`] feel. It leaves each of their queues 256 KiB/s.
 const MAX_DEBT_OF_SMALL_WRITES: u32 = 80;
-/// The longest that one write keeps the next out. It leaves a commit several turns before its client gives up.
+/// The longest that one write keeps the next out. It leaves a write with a deadline several turns.
 const MAX_WRITE_COST: Duration = Duration::from_secs(3);
 /// The maximum delay of a write: half of the client's first request timeout.
 const MAX_WRITE_DELAY: Duration = Duration::from_millis(500);

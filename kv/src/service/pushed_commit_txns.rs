@@ -2,7 +2,8 @@
 //!
 //! A reader pushes a large transaction above its snapshot, and a commit below that is refused and tried again. The
 //! change feed pushes many times a second, so a commit that is slow to validate its reads or row locks would never get
-//! through. After the first refusal, readers therefore wait for that transaction, as they do for any two-phase commit.
+//! through. After the first refusal, readers therefore wait for that transaction. The same holds for any two-phase
+//! commit that was pushed while flow control delayed writes.
 
 use std::collections::VecDeque;
 

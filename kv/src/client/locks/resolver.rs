@@ -179,7 +179,7 @@ impl Client {
     }
 
     /// Returns the status of the transaction that owns `lock`, and ends the transaction if its TTL has expired. A large
-    /// transaction is pushed above `read_ts`.
+    /// transaction is pushed above `read_ts`, and so is any two-phase commit while flow control delays writes.
     pub(in crate::client) async fn lock_owner_status(
         &self,
         lock: &LockRecord,
