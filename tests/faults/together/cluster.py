@@ -1,5 +1,6 @@
 """A cluster with TLS, encryption and an audit log, and the commands of `flaredb` that reach it."""
 
+import collections
 import json
 import socket
 import ssl
@@ -9,7 +10,7 @@ import psycopg
 
 from tests.faults.together.patience import Setback, exit_status, insist, require, until
 from tests.harness.encryption import EncryptedFlareDB
-from tests.harness.servers import DurableFlareDB
+from tests.harness.servers import DurableFlareDB, free_ports
 
 PASSWORD = "together"
 # The safe point advances every half of the retention, and each step waits for that.
@@ -22,6 +23,8 @@ class Cluster(EncryptedFlareDB, DurableFlareDB):
         self.program = program
         self.certs = folder.with_name(f"{folder.name}-certs")
         self.reserved_ports = {}
+        # The port for Flight SQL, by the number of the node.
+        self.flight = collections.defaultdict(lambda: free_ports(1)[0])
         # The node through which commands go.
         self.entry = 0
 
@@ -42,7 +45,8 @@ class Cluster(EncryptedFlareDB, DurableFlareDB):
 
     def node_flags(self, n):
         audit_log = self.folder / f"node{n + 1}.audit"
-        return [*super().node_flags(n), "--audit-log", str(audit_log), "--labels", f"region=here,zone={n}"]
+        flags = ["--audit-log", str(audit_log), "--labels", f"region=here,zone={n}"]
+        return [*super().node_flags(n), *flags, "--flight-listen", f"127.0.0.1:{self.flight[n]}"]
 
     def data_dir(self, n):
         return self.folder / f"node{n + 1}"
@@ -53,7 +57,7 @@ class Cluster(EncryptedFlareDB, DurableFlareDB):
 
     def start(self, n):
         # A bound socket that does not listen keeps the kernel from giving the port away while its node is down.
-        for port in {self.grpc[n], self.sql[n], self.http[n]} - self.reserved_ports.keys():
+        for port in {self.grpc[n], self.sql[n], self.http[n], self.flight[n]} - self.reserved_ports.keys():
             holder = self.reserved_ports[port] = socket.socket()
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             holder.bind(("127.0.0.1", port))

@@ -2,16 +2,25 @@
 
 A probe causes or awaits an effect that began after the step. It runs no DDL and changes no setting, because that
 rewrites the catalog and wakes the services, which would heal the faults that this program looks for.
+
+To stay cheap, the probes of the KV service, Flight SQL and the console ask one node after each step, in turn. The tasks
+with long pauses, which draw the heat map and scrub the files, only have to show an effect since they were last probed.
 """
 
+import concurrent.futures
 import datetime
 import functools
 import hashlib
+import itertools
 import random
 import time
 import urllib.error
 import urllib.request
 
+import psycopg
+
+from tests.faults.together import grpc
+from tests.faults.together.console import Console
 from tests.faults.together.logs import Tail
 from tests.faults.together.patience import PATIENCE_SECONDS, Fault, Setback, in_parallel, insist, require, until
 from tests.faults.together.session import Session
@@ -20,6 +29,12 @@ from tests.faults.together.site import ARCHIVE_ROWS, DATABASES, OTHER
 # A backup keeps its snapshot for two minutes after its end.
 BACKUP_HOLD_SECONDS = 125
 PROBE_HANG_SECONDS = 3 * PATIENCE_SECONDS
+# A node adds a column to its heat map every 10 s, but not within 5 s after a request for it.
+HEAT_MAP_PAUSE_SECONDS = 16
+# The scrubber rests for 30 s between its passes.
+SCRUB_PAUSE_SECONDS = 45
+LOCK_WAIT_SECONDS = 20
+LOG_POLL_SECONDS = 0.2
 # Keeps a session on the node that it has reached.
 NEAR = "-c flaredb.session_relay=off"
 
@@ -45,7 +60,13 @@ class Observer:
         self.bank = site.banks[database]
         self.sql = Session(site.source, database, node)
         self.audit_lines = Tail(site.source.folder, "*.audit")
+        self.log_lines = Tail(site.source.folder, "*.log")
         self.other_session = None
+        self.consoles = [Console(site.source, n) for n in range(site.source.count)]
+        self.turns = itertools.cycle(range(site.source.count))
+        # What the probe has last read from each node, and when, by the wall clock.
+        self.readings = {}
+        self.read_at = {}
 
     def elsewhere(self, cluster, database, **options):
         """The probe's second session. It is replaced along with its cluster or database."""
@@ -273,6 +294,128 @@ def readiness(observer):
 
     for n in range(source.count):
         until(f"node {n + 1} is ready and heard by PD", lambda: is_ready(n))
+
+
+@service(OF_CLUSTER)
+def flight_sql(observer):
+    n = next(observer.turns)
+    word = observer.site.fresh("flown")
+    query = f"SELECT upper('{word}') AS word FROM archive WHERE id = 1"
+    result = insist(f"node {n + 1} answers by Flight SQL", lambda: grpc.query_flight(observer.site.source, n, query))
+    require(word.upper().encode() in result, f"by Flight SQL, {query} gives {result}")
+
+
+@service(OF_CLUSTER)
+def key_values(observer):
+    """What one node has accepted, the next one shows: at once if it is strong, and in the end if it is eventual."""
+    source = observer.site.source
+    writer = next(observer.turns)
+    reader = (writer + 1) % source.count
+    key = observer.site.fresh("key")
+    pairs = grpc.encode({1: {1: key, 2: key.upper()}})
+
+    for namespace in grpc.MODES:
+        change = {1: namespace, 2: {1: key, 2: key.upper()}}
+        insist(f"node {writer + 1} takes a key", lambda: grpc.call_kv(source, writer, "Write", change))
+
+    found = insist(f"node {reader + 1} reads", lambda: grpc.call_kv(source, reader, "Read", {1: "strong", 2: key}))
+    require(found == pairs, f"the strong {key} is read as {found}")
+
+    # A list leaves out the writes that are still queued.
+    only_key = {1: "eventual", 2: key, 3: f"{key}\0"}
+    until(f"the eventual write of node {writer + 1}", lambda: grpc.call_kv(source, reader, "List", only_key) == pairs)
+
+
+@service(OF_CLUSTER)
+def console_charts(observer):
+    """One node's console has a new sample of each node."""
+    source = observer.site.source
+    n = next(observer.turns)
+    began_ms = 1000 * time.time()
+
+    def has_new_samples():
+        answer = observer.consoles[n].get("charts?names=memory&window_ms=60000")
+        sampled = [series for series in answer["charts"][0]["series"] if series["values"][-1]]
+        return answer["window"]["end_ms"] > began_ms and len(sampled) >= source.count
+
+    until(f"the console of node {n + 1} has new samples of all nodes", has_new_samples)
+
+
+@service(OF_CLUSTER)
+def console_heat_map(observer):
+    """A request adds a column too, so only those count that lie between two requests."""
+    n = next(observer.turns)
+
+    def has_grown_unasked():
+        since, asked_at = observer.read_at.get(n, 0), time.time()
+        try:
+            columns = observer.consoles[n].get("heat_map")["columns"]
+        finally:
+            observer.read_at[n] = time.time()
+
+        if any(since < column["at_ms"] / 1000 < asked_at - 0.001 for column in columns):
+            return True
+        time.sleep(HEAT_MAP_PAUSE_SECONDS)
+        return False
+
+    until(f"the heat map of node {n + 1} grows", has_grown_unasked)
+
+
+@service(OF_CLUSTER)
+def scrubber(observer):
+    source = observer.site.source
+
+    def new_count(n):
+        count = source.metric(n, "flaredb_scrub_bytes_total")
+        return count != observer.readings.get(n) and count
+
+    for n in range(source.count):
+        if time.time() > observer.read_at.get(n, 0) + SCRUB_PAUSE_SECONDS:
+            observer.readings[n] = until(f"node {n + 1} scrubs its files", lambda: new_count(n))
+            observer.read_at[n] = time.time()
+
+
+@service(OF_CLUSTER)
+def lock_waits(observer):
+    """A wait for a row is logged. Then its blocker waits in turn, and the deadlock ends one of the two."""
+    waiter, blocker = observer.sql, observer.elsewhere(observer.site.source, observer.database)
+    first_row, second_row = (f"SELECT FROM archive WHERE id = {ARCHIVE_ROWS - n} FOR UPDATE" for n in range(2))
+    timeout = f"SET LOCAL lock_timeout = '{LOCK_WAIT_SECONDS}s'"
+
+    def is_victim(session, lock):
+        try:
+            return session.is_refused(lock, "40P01")
+        except psycopg.errors.LockNotAvailable:
+            raise Setback("a wait for a row has timed out") from None
+        finally:
+            session.run("ROLLBACK")
+
+    def wait_for_log_line(wait):
+        while not any("still waiting for a lock" in line for _, line in observer.log_lines.new_lines()):
+            if concurrent.futures.wait([wait], LOG_POLL_SECONDS).done:
+                raise Setback(f"a wait for a row has ended without a line in the log: {wait.exception()}")
+
+    def has_victim():
+        observer.log_lines.new_lines()
+        blocker.run_each("BEGIN", first_row, timeout)
+        waiter.run_each("BEGIN", second_row, timeout)
+        waiter.run_each("SET LOCAL log_lock_waits = on", "SET LOCAL deadlock_timeout = '1ms'")
+
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            wait = pool.submit(is_victim, waiter, first_row)
+            wait_for_log_line(wait)
+            return is_victim(blocker, second_row) or wait.result()
+
+    def attempt():
+        try:
+            return has_victim()
+        except Exception:
+            # Either may still hold its row.
+            waiter.close()
+            blocker.close()
+            raise
+
+    until("a wait is logged, and a deadlock is broken", attempt)
 
 
 class Services:

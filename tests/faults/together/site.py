@@ -10,7 +10,7 @@ import shutil
 import threading
 import time
 
-from tests.faults.together import bank
+from tests.faults.together import bank, grpc
 from tests.faults.together.cluster import PASSWORD, Cluster
 from tests.faults.together.logs import Tail
 from tests.faults.together.patience import HANG_SECONDS, describe, insist, is_setback, require, until
@@ -87,6 +87,7 @@ class Site:
         self.begin_place()
 
         self.create_databases()
+        self.create_namespaces()
         for database in DATABASES:
             self.connect_services(database)
         for database in DATABASES:
@@ -140,6 +141,11 @@ class Site:
                     ON CONFLICT DO NOTHING"""
                 )
                 session.create(f"CREATE PUBLICATION bank FOR TABLE accounts_{database}, ledger_{database}")
+
+    def create_namespaces(self):
+        for name, mode in grpc.MODES.items():
+            request = {1: {1: name, 2: mode}}
+            insist("a namespace is created", lambda: grpc.call_kv(self.source, 0, "CreateNamespace", request))
 
     def connect_services(self, database):
         with Session(self.source, "postgres") as session:
