@@ -115,6 +115,8 @@ impl Nodes {
 
     /// Retries `call` until a node succeeds or fails permanently. Each attempt goes to the node with the fewest recent
     /// failures. On a tie, the node with the store id `near` is preferred.
+    ///
+    /// `call` must be idempotent: an attempt that has timed out or failed with UNKNOWN may have taken effect.
     pub(crate) async fn call_with_retry<T>(
         &self,
         near: Option<u64>,

@@ -7,7 +7,7 @@ use axum::{
     http::{StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
-use catalog::error::SqlError;
+use catalog::error::{SqlError, SqlState};
 use platform::preauth_limit;
 use serde::{Serialize, de::DeserializeOwned};
 use web_console::security::BODY_BYTES_MAX;
@@ -50,6 +50,8 @@ impl From<SqlError> for ApiError {
     fn from(error: SqlError) -> ApiError {
         let code = error.sqlstate.0;
         let status = match code.get(..2) {
+            // A proxy may repeat a request after 502, 503 or 504, and this one may have taken effect.
+            _ if error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN => StatusCode::INTERNAL_SERVER_ERROR,
             Some("28") => StatusCode::UNAUTHORIZED,
             Some("08" | "40" | "53" | "57" | "58") => StatusCode::SERVICE_UNAVAILABLE,
             _ if code == "42501" => StatusCode::FORBIDDEN,
@@ -91,4 +93,19 @@ pub async fn read_json<T: DeserializeOwned>(body: Body) -> Result<T, ApiError> {
 /// A parameter of the URL's query, if it is present and well-formed.
 pub fn parameter<T: FromStr>(uri: &Uri, name: &str) -> Option<T> {
     url::form_urlencoded::parse(uri.query()?.as_bytes()).find(|(key, _)| key == name)?.1.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_does_not_look_retryable() {
+        let unknown = ApiError::from(SqlError::from(kv::Error::CommitUnknown("no answer".to_owned())));
+        assert_eq!(unknown.status, StatusCode::INTERNAL_SERVER_ERROR);
+        assert!(unknown.message.contains("(08007)"), "{unknown:?}");
+
+        let unavailable = ApiError::from(SqlError::from(kv::Error::Unavailable("no leader".to_owned())));
+        assert_eq!(unavailable.status, StatusCode::SERVICE_UNAVAILABLE);
+    }
 }

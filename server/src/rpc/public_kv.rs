@@ -126,7 +126,7 @@ fn to_status(error: SpaceError) -> Status {
             | Error::RowLocked { .. }
             | Error::LockTimeout
             | Error::Deadlock(_) => Status::aborted(text),
-            Error::CommitUnknown(_) => Status::unknown(text),
+            Error::CommitUnknown(_) => Status::unknown(format!("{text} (SQLSTATE 08007)")),
             Error::Unavailable(_) => Status::unavailable(text),
             Error::DiskFull(_) | Error::QuotaExceeded { .. } | Error::TooLarge(_) => Status::resource_exhausted(text),
             // A bad timestamp can only come from the caller's pagination token.
@@ -244,6 +244,7 @@ mod tests {
     fn every_refusal_has_its_code() {
         let code = |e: Error| to_status(e.into()).code();
         assert_eq!(code(Error::CommitUnknown("x".into())), tonic::Code::Unknown);
+        assert!(to_status(Error::CommitUnknown("x".into()).into()).message().ends_with("(SQLSTATE 08007)"));
         assert_eq!(code(Error::Conflict { key: Bytes::new() }), tonic::Code::Aborted);
         assert_eq!(code(Error::Unavailable("x".into())), tonic::Code::Unavailable);
         assert_eq!(to_status(SpaceError::NoNamespace("x".into())).code(), tonic::Code::NotFound);

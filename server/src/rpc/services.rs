@@ -188,11 +188,17 @@ impl Services {
 }
 
 /// Converts a SQL error to a status. It is UNAVAILABLE if a retry may succeed: lost connections, conflicts, restarts.
+/// It is UNKNOWN, and names the SQLSTATE, if a commit may have happened.
 pub(super) fn sql_status(error: SqlError) -> Status {
+    let with_details =
+        |summary: String| error.detail.iter().chain(&error.hint).fold(summary, |text, more| format!("{text}\n{more}"));
+    if error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN {
+        return Status::unknown(with_details(format!("{} (SQLSTATE {})", error.message, error.sqlstate.0)));
+    }
+
     let passes = ["08", "40", "57", "58"].iter().any(|class| error.sqlstate.0.starts_with(class))
         || error.sqlstate == SqlState::LOCK_NOT_AVAILABLE;
-    let message =
-        error.detail.iter().chain(&error.hint).fold(error.message.clone(), |text, more| format!("{text}\n{more}"));
+    let message = with_details(error.message.clone());
     if passes { Status::unavailable(message) } else { Status::failed_precondition(message) }
 }
 
@@ -303,5 +309,22 @@ impl Admin for Services {
 impl Integrity for Services {
     async fn check_tables(&self, request: Request<CheckTablesRequest>) -> RpcResult<CheckTablesResponse> {
         self.sql_node()?.check_tables(request.get_ref()).await.map(Response::new).map_err(sql_status)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_does_not_look_retryable() {
+        let unknown = sql_status(kv::Error::CommitUnknown("no answer".to_owned()).into());
+        assert_eq!(unknown.code(), Code::Unknown);
+        assert!(unknown.message().contains("(SQLSTATE 08007)\nno answer"), "{unknown}");
+
+        let unavailable = sql_status(kv::Error::Unavailable("no leader".to_owned()).into());
+        assert_eq!(unavailable.code(), Code::Unavailable);
     }
 }
