@@ -73,6 +73,7 @@ EXEMPT = {
     "It frees what nothing uses any more, or works ahead, so no client can tell when it has run.": (
         "clean-up of query tasks",
         "garbage",
+        "row cache",
         "sequences",
         "spare timestamps",
         "SQL maintenance",

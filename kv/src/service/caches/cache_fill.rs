@@ -7,20 +7,29 @@
 //! The cache is loaded in segments (small key ranges). Loading one costs as much as ten uncached reads, so no request
 //! waits for it. Loading in key order is far cheaper per row than loading after each miss. So while the cache has spare
 //! memory, each miss also reads ahead several segments, like InnoDB's read-ahead.
+//!
+//! A panic may leave the cache half updated, so it empties the cache. After a pause, the next miss starts the task
+//! again.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::FutureExt;
 use proto::{KeyRange, LogIndex, Timestamp, keyspace};
 use raftstore::{RegionSnapshot, Target};
 
 use super::Caches;
 use crate::{
-    RegionStore,
+    Clock, RegionStore, Spawn,
     row_cache::{LARGEST_VALUE_BYTES, Segment},
     service::{RequestContext, SharedServiceState},
+    supervisor::contain_panic,
 };
 
+/// The name under which the task's failures are reported.
+const TASK_NAME: &str = "row cache";
+/// How long no miss is loaded after a panic.
+const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(1);
 /// Maximum number of queued misses. Further ones are dropped: a frequently read key will miss again.
 const MAX_QUEUED_MISSES: usize = 64;
 /// Maximum number of cache misses of one request that may cause keys to be loaded into the row cache.
@@ -110,9 +119,25 @@ impl SharedServiceState {
             drop(queue);
             let caches = Arc::clone(&self.caches);
             let store = Arc::clone(&self.store);
-            self.spawner.offload(Box::new(move || drain_fill_queue(&caches, &*store)));
+            let clock = Arc::clone(&self.clock);
+            let spawner = Arc::clone(&self.spawner);
+            let drain = move |caches: &Caches| drain_fill_queue(caches, &*store);
+            self.spawner.offload(Box::new(move || run_fill_task(&caches, &*clock, &*spawner, drain)));
         }
     }
+}
+
+/// Runs `drain`. If that panics, empties the row cache, and lets a miss start the task again after a pause.
+fn run_fill_task(caches: &Arc<Caches>, clock: &dyn Clock, spawner: &dyn Spawn, drain: impl FnOnce(&Caches)) {
+    let outcome = contain_panic(spawner.supervisor(), TASK_NAME, async { drain(caches) }).now_or_never();
+    if outcome == Some(Ok(())) {
+        return;
+    }
+
+    caches.rows.write().forget(&KeyRange::default());
+    let caches = Arc::clone(caches);
+    let pause = clock.sleep(PAUSE_AFTER_PANIC);
+    spawner.spawn(pause.map(move |()| *caches.fill_queue.lock() = FillQueue::default()).boxed());
 }
 
 /// Loads the keys of the queued misses into the row cache, until the queue is empty.
@@ -206,5 +231,68 @@ impl CacheFill<'_> {
             Segment::read(&*snapshot.engine, &gap.intersect(&snapshot.region.range)?, max_rows).ok()?
         });
         self.caches.rows.write().offer(watch, segment, self.miss.read_ts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::BoxFuture;
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::{Instant, MonotonicClock, supervisor::Supervisor};
+
+    /// A clock whose sleeps end at once.
+    struct StoppedClock;
+
+    impl MonotonicClock for StoppedClock {
+        fn now(&self) -> Instant {
+            Instant(Duration::ZERO)
+        }
+    }
+
+    impl Clock for StoppedClock {
+        fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
+            Box::pin(async {})
+        }
+        fn wall_ms(&self) -> u64 {
+            0
+        }
+    }
+
+    /// Keeps the last task for the test to run.
+    struct HeldSpawn {
+        supervisor: Arc<Supervisor>,
+        task: Mutex<Option<BoxFuture<'static, ()>>>,
+    }
+
+    impl Spawn for HeldSpawn {
+        fn spawn(&self, task: BoxFuture<'static, ()>) {
+            *self.task.lock() = Some(task);
+        }
+        fn supervisor(&self) -> Option<Arc<Supervisor>> {
+            Some(Arc::clone(&self.supervisor))
+        }
+    }
+
+    #[test]
+    fn after_a_panic_and_a_pause_a_miss_may_start_the_task_again() {
+        let supervisor = Supervisor::new(Arc::new(StoppedClock), |name, reason| panic!("exit: {name}: {reason}"));
+        let spawner = HeldSpawn { supervisor, task: Mutex::default() };
+        let caches = Arc::new(Caches::default());
+        caches.fill_queue.lock().is_task_running = true;
+
+        run_fill_task(&caches, &StoppedClock, &spawner, |caches| {
+            let (watch, _) = caches.rows.write().watch(Bytes::from_static(b"a"));
+            panic!("a fault in load {watch}");
+        });
+        let status = spawner.supervisor.registry().statuses().remove(0);
+        assert_eq!((status.name, status.failures), (TASK_NAME, 1));
+        assert!(!caches.rows.read().follows(b"a", b"z"), "the load is given up");
+        assert!(caches.fill_queue.lock().is_task_running, "no task starts during the pause");
+
+        let pause = spawner.task.lock().take().unwrap();
+        pause.now_or_never().unwrap();
+        assert!(!caches.fill_queue.lock().is_task_running);
     }
 }
