@@ -146,6 +146,8 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     ("pg_relation_filenode", |names, a| {
         Ok(names.class_column("oid", &a[0], "relfilenode")?.filter(|file| *file != 0).map_or(Datum::Null, Datum::Oid))
     }),
+    // No relation has a file of its own.
+    ("pg_relation_filepath", |_, _| Ok(Datum::Null)),
     ("pg_relation_is_publishable", |names, a| {
         let exists = as_oid(&a[0]).and_then(|oid| names.0.securable(oid)).is_some();
         Ok(if exists {

@@ -24,3 +24,14 @@ SELECT count(modification) >= 0 AS mappings FROM pg_ls_logicalmapdir();
 SELECT * FROM pg_ls_dir('pg_wal');
 RESET ROLE;
 DROP ROLE regress_watcher;
+
+SELECT pg_stat_file('backup_label', true) IS NULL AS label, (pg_stat_file('pg_wal/gone', true)).size;
+SELECT size, isdir FROM pg_stat_file('base/pgsql_tmp/gone', true);
+SELECT * FROM pg_stat_file('pg_wal/gone');
+SELECT pg_stat_file('backup_label', false);
+SELECT pg_relation_filepath('pg_roles') IS NULL AS view;
+CREATE ROLE regress_watcher IN ROLE pg_monitor;
+SET ROLE regress_watcher;
+SELECT pg_stat_file('backup_label', true);
+RESET ROLE;
+DROP ROLE regress_watcher;

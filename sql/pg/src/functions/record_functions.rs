@@ -9,9 +9,9 @@ use crate::Host;
 
 /// The `pg_proc.oid` of `pg_identify_object_as_address`, `pg_event_trigger_dropped_objects`, `pg_identify_object`,
 /// `pg_get_object_address`, `pg_event_trigger_ddl_commands`, `pg_show_replication_origin_status`,
-/// `pg_stat_get_subscription`, `pg_get_publication_tables`, `pg_control_system`, `pg_control_checkpoint` and
-/// `pg_get_sequence_data`.
-pub(crate) const OIDS: [u32; 11] = [3382, 3566, 3839, 3954, 4568, 6014, 6118, 6119, 3441, 3442, 6427];
+/// `pg_stat_get_subscription`, `pg_get_publication_tables`, `pg_control_system`, `pg_control_checkpoint`,
+/// `pg_get_sequence_data` and both forms of `pg_stat_file`.
+pub(crate) const OIDS: [u32; 13] = [3382, 3566, 3839, 3954, 4568, 6014, 6118, 6119, 3441, 3442, 6427, 2623, 3307];
 
 /// The `pg_proc.oid` of the functions whose names begin with `pg_ls_`, and of `pg_available_wal_summaries`.
 pub(crate) const LISTINGS: [u32; 12] = [2625, 3297, 3353, 3354, 5029, 5030, 5031, 6270, 6271, 6272, 6321, 6400];

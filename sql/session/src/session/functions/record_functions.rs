@@ -135,6 +135,7 @@ impl SessionHost<'_> {
             }
             "pg_available_wal_summaries" => Ok(Rows::new()),
             _ if name.starts_with("pg_ls_") => self.list_directory(name, arguments),
+            "pg_stat_file" => super::directories::check_missing_file(arguments).map(|()| Rows::new()),
             "pg_control_system" => Ok(pg_control_system(&self.session.borrow().view())),
             "pg_control_checkpoint" => {
                 crate::session::host::nested_reads::invalidate_shared_snapshot();
