@@ -106,6 +106,14 @@ impl Service {
         predecessors: &[u64],
     ) -> Result<u64, RequestError> {
         let evicted = self.stores_to_evict(now, &requested_store, predecessors)?;
+        if let Err(refusal) = self.check_encryption(&requested_store, &evicted) {
+            // The former directory is gone all the same, and no other node may stop.
+            for record in evicted {
+                self.put_store(record).await?;
+            }
+            return Err(RequestError::Refused(refusal));
+        }
+
         let allocated = {
             let mut state = self.state.lock();
             let live_stores = state.cluster.member_ids();
@@ -128,10 +136,15 @@ impl Service {
         Ok(id)
     }
 
+    fn check_encryption(&self, newcomer: &wire::Store, evicted: &[wire::Store]) -> Result<(), String> {
+        let replaced = Vec::from_iter(evicted.iter().filter(|store| store.state() != wire::StoreState::Removed));
+        encryption::check_newcomer(&self.state.lock().cluster, newcomer, &replaced)
+    }
+
     /// Makes room for `newcomer`, for example after a data directory was wiped. Returns the new records of the stores
     /// that it replaces: those at its address, and its damaged `predecessors`, which are known to have stopped.
     ///
-    /// Fails if a store at that address is still sending heartbeats, or if the newcomer may not join.
+    /// Fails if a store at that address is still sending heartbeats, or if the cluster is full.
     fn stores_to_evict(
         &self,
         now: ClockReading,
@@ -145,10 +158,6 @@ impl Service {
 
         let address = newcomer.address.as_str();
         let is_predecessor = |store: &wire::Store| predecessors.contains(&store.id);
-        let replaced =
-            Vec::from_iter(cluster.members().filter(|store| store.address == address || is_predecessor(store)));
-        encryption::check_newcomer(cluster, newcomer, &replaced).map_err(RequestError::Refused)?;
-
         let occupants = cluster.records().filter(|store| store.address == address && !is_predecessor(store));
         let silences = Vec::from_iter(occupants.map(|store| (store.id, cluster.silent_ms(now, StoreId(store.id)))));
         if let Some((id, silent_ms)) = silences.into_iter().find(|(_, ms)| *ms <= DISCONNECTED_AFTER_MS) {
@@ -160,7 +169,7 @@ impl Service {
         }
 
         let mut evicted = Vec::new();
-        for store in replaced {
+        for store in cluster.members().filter(|store| store.address == address || is_predecessor(store)) {
             let mut record = succession::replaced(store, address);
             if is_predecessor(store) {
                 record.set_state(wire::StoreState::Down);

@@ -215,6 +215,24 @@ async fn a_node_without_a_key_joins_only_a_plain_cluster_or_in_a_plain_stores_pl
 }
 
 #[tokio::test]
+async fn the_cluster_is_not_ready_after_it_has_refused_a_wiped_node_without_a_key() {
+    let mut scene = PdFixture::new([On; 3]).await;
+    scene.stop(3);
+    scene.pass(6).await;
+    scene.start_empty(3, Off).await.expect_err("it has no key");
+
+    scene.pd = lead(&scene.region, 6, now(scene.now_ms)).await;
+    scene.pass(20).await;
+    assert!(!scene.is_ready());
+    scene.start_empty(3, Off).await.expect_err("it still has no key");
+
+    assert_eq!(scene.start_empty(3, On).await, Ok(4));
+    assert_eq!(scene.pass(1).await, [4]);
+    scene.holders = vec![1, 2, 4];
+    assert!(scene.pass(1).await.is_empty() && scene.is_ready());
+}
+
+#[tokio::test]
 async fn a_retired_plain_store_does_not_return_to_an_encrypted_cluster() {
     let mut scene = PdFixture::new([On, On, Off]).await;
     let old = scene.wipe(3, 3, On).await;
