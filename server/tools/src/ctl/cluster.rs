@@ -15,7 +15,7 @@ use proto::{
     store::EncryptionCounts,
     wire::{
         ClusterStatusRequest, ClusterStatusResponse, ConfirmTimeRequest, FinalizeUpgradeRequest, PurgeRequest,
-        StoreState,
+        StoreState, StoreStatus,
     },
 };
 use raftstore::MonotonicClock;
@@ -24,12 +24,16 @@ use serde_json::json;
 use super::{Client, EndpointOptions, LOOK_AGAIN_AFTER, describe_status, leader_value, parse_timeout};
 use crate::output::{Output, Table};
 
+/// How long `wait-ready` waits for a silent store. A node that has just been started there with an empty directory
+/// needs a moment to reach PD, and until then PD cannot tell it from one that is down.
+const SILENT_STORE_PATIENCE: Duration = Duration::from_secs(5);
+
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
     /// Shows whether the cluster is ready, its numbers of stores and regions, and the PD leader.
     Status,
     /// Waits until every region has a leader, the replicas of replaced stores are rebuilt, and the node at --endpoint
-    /// serves SQL.
+    /// serves SQL. It waits up to 5 s for stores that are silent, and then names them.
     WaitReady {
         /// The maximum time to wait.
         #[arg(long, value_name = "DURATION", default_value = "1min", value_parser = parse_timeout)]
@@ -153,6 +157,7 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
         "ready",
         "serves_sql",
         "stores",
+        "stores_absent",
         "regions",
         "regions_without_leader",
         "replicas_to_rebuild",
@@ -170,6 +175,7 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
         json!(status.ready),
         json!(status.serves_sql),
         json!(status.stores.len()),
+        json!(status.stores.iter().filter(|store| is_absent(store)).count()),
         json!(status.regions),
         json!(status.regions_without_leader),
         json!(status.replicas_to_rebuild),
@@ -185,6 +191,23 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
     table
 }
 
+fn is_absent(status: &StoreStatus) -> bool {
+    status.store.as_ref().is_some_and(|store| matches!(store.state(), StoreState::Disconnected | StoreState::Down))
+}
+
+/// Returns the ids of the members from which PD has had no heartbeat within `duration`.
+fn silent_stores(cluster: &ClusterStatusResponse, duration: Duration) -> Vec<u64> {
+    // A lone store is the one that has answered.
+    if cluster.stores.len() == 1 {
+        return Vec::new();
+    }
+
+    let silent = cluster.stores.iter().filter(|status| Duration::from_millis(status.silent_ms) >= duration);
+    let members =
+        silent.filter_map(|status| status.store.as_ref()).filter(|store| store.state() != StoreState::Removed);
+    members.map(|store| store.id).collect()
+}
+
 async fn wait_ready(
     client: &mut Client,
     remote: &EndpointOptions,
@@ -196,11 +219,17 @@ async fn wait_ready(
 
     let mut reason;
     loop {
+        let waited = SystemClock.now().since(started);
         reason = match client.cluster_status(ClusterStatusRequest {}).await.map(tonic::Response::into_inner) {
             Ok(cluster) if cluster.ready && cluster.serves_sql => {
-                let mut table = Table::new(&["ready", "regions", "stores"]);
-                table.row(vec![json!(true), json!(cluster.regions), json!(cluster.stores.len())]);
-                return Ok(table.render_one(output));
+                let silent = silent_stores(&cluster, waited);
+                if silent.is_empty() || SystemClock.now().since(started) >= patience.min(SILENT_STORE_PATIENCE) {
+                    return Ok(ready_table(&cluster, &silent).render_one(output));
+                }
+
+                progress.set_message(format!("the stores {silent:?} have not reported yet"));
+                SystemClock.sleep(LOOK_AGAIN_AFTER).await;
+                continue;
             }
             Ok(cluster) if cluster.ready => "this node does not serve SQL yet".to_owned(),
             Ok(cluster) if cluster.replicas_to_rebuild > 0 => format!(
@@ -229,6 +258,12 @@ async fn wait_ready(
         progress.set_message(reason.clone());
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
     }
+}
+
+fn ready_table(cluster: &ClusterStatusResponse, silent_stores: &[u64]) -> Table {
+    let mut table = Table::new(&["ready", "regions", "stores", "silent_stores"]);
+    table.row(vec![json!(true), json!(cluster.regions), json!(cluster.stores.len()), json!(silent_stores)]);
+    table
 }
 
 async fn show_pd_leader(client: &mut Client, output: Output) -> anyhow::Result<String> {

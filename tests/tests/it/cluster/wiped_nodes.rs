@@ -32,7 +32,10 @@ fn store_of(node: &Node) -> Result<u64> {
 async fn assert_whole_when_ready(node: &Node) {
     wait::until("the node is ready", READY_LIMIT, || async { node.get("http", "/readyz", &[]) }).await;
     node.ctl(&["cluster", "wait-ready"]).unwrap();
+    assert_whole(node).await;
+}
 
+async fn assert_whole(node: &Node) {
     let store = store_of(node).unwrap();
     let lacking = format!(
         "SELECT region_id FROM flaredb.regions
@@ -58,7 +61,10 @@ async fn nodes_are_wiped_in_turn_as_each_is_ready_and_an_old_directory_returns()
 
     unmount(&mut cluster, second);
     cluster.start(second);
-    assert_whole_when_ready(&cluster.nodes()[second]).await;
+    // A hurried operator asks another node at once.
+    let answer = cluster.nodes()[first].ctl(&["cluster", "wait-ready"]).unwrap();
+    assert_eq!(answer["silent_stores"], serde_json::json!([]));
+    assert_whole(&cluster.nodes()[second]).await;
 
     // The mount hides the directory that has the replicas now.
     cluster.kill(first);
