@@ -15,7 +15,7 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   healthcheck:
-    test: [CMD, flaredb, ctl, cluster, wait-ready, --timeout, 4s]
+    test: [CMD, flaredb, ctl, cluster, wait-ready, --allow-absent, --timeout, 4s]
     interval: 10s
     timeout: 8s
     retries: 3

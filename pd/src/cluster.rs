@@ -519,7 +519,11 @@ impl Cluster {
             let leaderships = self.by_leader.get(&id).filter(|leaderships| !leaderships.regions.is_empty());
             StoreStatus {
                 store: Some(store),
-                regions: report.map_or(0, |r| r.regions),
+                regions: match report {
+                    _ if view.record.state() == StoreState::Removed => 0,
+                    Some(report) if self.is_connected(now, view) => report.regions,
+                    _ => self.replicas_on(id) as u64,
+                },
                 leaders: leaderships.map_or(0, |leaderships| leaderships.regions.len() as u64),
                 capacity_bytes: report.map_or(0, |r| r.capacity_bytes),
                 available_bytes: report.map_or(0, |r| r.available_bytes),

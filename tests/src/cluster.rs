@@ -471,8 +471,7 @@ impl Cluster {
     /// Waits until a running node reports that PD and every region have leaders, and until that node answers a SQL
     /// query. The first call waits for the other running nodes too; later ones may be paused or damaged on purpose.
     pub async fn wait_ready(&self) {
-        // A short timeout also ends the wait for the next heartbeats.
-        const WAIT_READY: &[&str] = &["cluster", "wait-ready", "--timeout", "250ms"];
+        const WAIT_READY: &[&str] = &["cluster", "wait-ready", "--allow-absent"];
         if !self.was_awaited.swap(true, Ordering::Relaxed) {
             for node in self.nodes.iter().filter(|node| node.process.is_some()).skip(1) {
                 wait::until("node is ready", READY_LIMIT, || async { node.ctl(WAIT_READY) }).await;

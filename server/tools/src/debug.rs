@@ -108,7 +108,7 @@ impl Bundle {
         let operators = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
 
         let files = [
-            ("status", ctl::cluster::status_table(&status).render_one(Output::Json)),
+            ("status", ctl::cluster::last_status_table(&status).render_one(Output::Json)),
             ("stores", ctl::store::stores_table(&status.stores).render(Output::Json)),
             ("regions", format!("{:#}\n", Value::from_iter(regions.iter().map(region)))),
             ("operators", format!("{:#}\n", Value::from_iter(operators.iter().map(operator_json)))),

@@ -24,20 +24,22 @@ use serde_json::json;
 use super::{Client, EndpointOptions, LOOK_AGAIN_AFTER, describe_status, leader_value, parse_timeout};
 use crate::output::{Output, Table};
 
-/// How long `wait-ready` waits for a silent store. A node that has just been started there with an empty directory
-/// needs a moment to reach PD, and until then PD cannot tell it from one that is down.
-const SILENT_STORE_PATIENCE: Duration = Duration::from_secs(5);
+/// The silence after which a store counts as absent. Stores send a heartbeat each second.
+const HEARTBEAT_PATIENCE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
     /// Shows whether the cluster is ready, its numbers of stores and regions, and the PD leader.
     Status,
-    /// Waits until every region has a leader, the replicas of replaced stores are rebuilt, and the node at --endpoint
-    /// serves SQL. It waits up to 5 s for stores that are silent, and then names them.
+    /// Waits until every region has a leader, each store with replicas reports, the replicas of replaced stores are
+    /// rebuilt, and the node at --endpoint serves SQL.
     WaitReady {
         /// The maximum time to wait.
         #[arg(long, value_name = "DURATION", default_value = "1min", value_parser = parse_timeout)]
         timeout: Duration,
+        /// Does not wait for stores that are down. Stopping a further node may then cost a quorum.
+        #[arg(long)]
+        allow_absent: bool,
     },
     /// Confirms that the cluster's time is right after a jump of its clocks. Rows then expire by that time. This cannot
     /// be undone, so first compare the time in `cluster status` with a clock that you trust.
@@ -70,8 +72,10 @@ pub(super) async fn run(
     output: Output,
 ) -> anyhow::Result<String> {
     match verb {
-        ClusterCommand::Status => Ok(status_table(&fetch_status(client).await?).render_one(output)),
-        ClusterCommand::WaitReady { timeout } => wait_ready(client, remote, *timeout, output).await,
+        ClusterCommand::Status => show_status(client, output).await,
+        ClusterCommand::WaitReady { timeout, allow_absent } => {
+            wait_ready(client, remote, *timeout, *allow_absent, output).await
+        }
         ClusterCommand::ConfirmTime => confirm_time(client, output).await,
         ClusterCommand::Purge { timeout } => purge(client, *timeout, output).await,
         ClusterCommand::FinalizeUpgrade { timeout } => finalize_upgrade(client, *timeout, output).await,
@@ -150,14 +154,33 @@ async fn fetch_status(client: &mut Client) -> anyhow::Result<ClusterStatusRespon
     Ok(client.cluster_status(ClusterStatusRequest {}).await.map_err(describe_status)?.into_inner())
 }
 
-pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
+async fn show_status(client: &mut Client, output: Output) -> anyhow::Result<String> {
+    let started = SystemClock.now();
+    loop {
+        let waited = SystemClock.now().since(started);
+        let status = fetch_status(client).await?;
+        let absent = absent_stores(&status, waited);
+        let are_all_long_silent = absent == absent_stores(&status, waited + HEARTBEAT_PATIENCE);
+        if are_all_long_silent || waited >= HEARTBEAT_PATIENCE {
+            return Ok(status_table(&status, &absent).render_one(output));
+        }
+        SystemClock.sleep(LOOK_AGAIN_AFTER).await;
+    }
+}
+
+/// Returns the status as one response shows it, without waiting for the next heartbeats.
+pub(crate) fn last_status_table(status: &ClusterStatusResponse) -> Table {
+    status_table(status, &absent_stores(status, HEARTBEAT_PATIENCE))
+}
+
+fn status_table(status: &ClusterStatusResponse, absent_stores: &[u64]) -> Table {
     let history = ClockHistory::from(status.clock_history.clone().unwrap_or_default());
     let mut table = Table::new(&[
         "cluster_id",
         "ready",
         "serves_sql",
         "stores",
-        "stores_absent",
+        "absent_stores",
         "regions",
         "regions_without_leader",
         "replicas_to_rebuild",
@@ -172,10 +195,10 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
     ]);
     table.row(vec![
         json!(format!("{:016x}", status.cluster_id)),
-        json!(status.ready),
+        json!(status.ready && absent_stores.is_empty()),
         json!(status.serves_sql),
         json!(status.stores.len()),
-        json!(status.stores.iter().filter(|store| is_absent(store)).count()),
+        json!(absent_stores),
         json!(status.regions),
         json!(status.regions_without_leader),
         json!(status.replicas_to_rebuild),
@@ -191,27 +214,26 @@ pub(crate) fn status_table(status: &ClusterStatusResponse) -> Table {
     table
 }
 
-fn is_absent(status: &StoreStatus) -> bool {
-    status.store.as_ref().is_some_and(|store| matches!(store.state(), StoreState::Disconnected | StoreState::Down))
-}
-
-/// Returns the ids of the members from which PD has had no heartbeat within `duration`.
-fn silent_stores(cluster: &ClusterStatusResponse, duration: Duration) -> Vec<u64> {
+/// Returns the ids of the stores that have replicas, and have sent PD no heartbeat within `duration`.
+///
+/// PD cannot tell a store that has just lost its disk from one whose next heartbeat is not yet due. So only a heartbeat
+/// that is younger than the command shows that the store is there.
+fn absent_stores(cluster: &ClusterStatusResponse, duration: Duration) -> Vec<u64> {
     // A lone store is the one that has answered.
     if cluster.stores.len() == 1 {
         return Vec::new();
     }
 
-    let silent = cluster.stores.iter().filter(|status| Duration::from_millis(status.silent_ms) >= duration);
-    let members =
-        silent.filter_map(|status| status.store.as_ref()).filter(|store| store.state() != StoreState::Removed);
-    members.map(|store| store.id).collect()
+    let is_absent = |status: &&StoreStatus| status.regions > 0 && Duration::from_millis(status.silent_ms) >= duration;
+    let stores = cluster.stores.iter().filter(is_absent).filter_map(|status| status.store.as_ref());
+    stores.filter(|store| store.state() != StoreState::Removed).map(|store| store.id).collect()
 }
 
 async fn wait_ready(
     client: &mut Client,
     remote: &EndpointOptions,
     patience: Duration,
+    allows_absent: bool,
     output: Output,
 ) -> anyhow::Result<String> {
     let started = SystemClock.now();
@@ -222,14 +244,22 @@ async fn wait_ready(
         let waited = SystemClock.now().since(started);
         reason = match client.cluster_status(ClusterStatusRequest {}).await.map(tonic::Response::into_inner) {
             Ok(cluster) if cluster.ready && cluster.serves_sql => {
-                let silent = silent_stores(&cluster, waited);
-                if silent.is_empty() || SystemClock.now().since(started) >= patience.min(SILENT_STORE_PATIENCE) {
-                    return Ok(ready_table(&cluster, &silent).render_one(output));
+                let absent = absent_stores(&cluster, waited.min(HEARTBEAT_PATIENCE));
+                if absent.is_empty() || allows_absent {
+                    let mut table = Table::new(&["ready", "regions", "stores"]);
+                    table.row(vec![json!(true), json!(cluster.regions), json!(cluster.stores.len())]);
+                    return Ok(table.render_one(output));
                 }
 
-                progress.set_message(format!("the stores {silent:?} have not reported yet"));
-                SystemClock.sleep(LOOK_AGAIN_AFTER).await;
-                continue;
+                // Also a shorter timeout leaves the stores time for their next heartbeats.
+                if waited < HEARTBEAT_PATIENCE {
+                    SystemClock.sleep(LOOK_AGAIN_AFTER).await;
+                    continue;
+                }
+                format!(
+                    "the stores {absent:?} have replicas, and do not report. Start their nodes, or give them up with \
+                     `flaredb ctl store remove`. With --allow-absent the command does not wait for them"
+                )
             }
             Ok(cluster) if cluster.ready => "this node does not serve SQL yet".to_owned(),
             Ok(cluster) if cluster.replicas_to_rebuild > 0 => format!(
@@ -258,12 +288,6 @@ async fn wait_ready(
         progress.set_message(reason.clone());
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
     }
-}
-
-fn ready_table(cluster: &ClusterStatusResponse, silent_stores: &[u64]) -> Table {
-    let mut table = Table::new(&["ready", "regions", "stores", "silent_stores"]);
-    table.row(vec![json!(true), json!(cluster.regions), json!(cluster.stores.len()), json!(silent_stores)]);
-    table
 }
 
 async fn show_pd_leader(client: &mut Client, output: Output) -> anyhow::Result<String> {

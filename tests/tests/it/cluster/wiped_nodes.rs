@@ -35,6 +35,16 @@ async fn assert_whole_when_ready(node: &Node) {
     assert_whole(node).await;
 }
 
+/// Checks that `node` does not call the cluster ready while the store `absent` does not run.
+async fn assert_absent(node: &Node, absent: u64) {
+    let status = wait::until("PD answers", READY_LIMIT, || async { node.ctl(&["cluster", "status"]) }).await;
+    assert_eq!(status["ready"], false, "{status}");
+
+    node.ctl(&["cluster", "wait-ready", "--allow-absent"]).unwrap();
+    let refusal = node.ctl(&["cluster", "wait-ready", "--timeout", "2s"]).unwrap_err().to_string();
+    assert!(refusal.contains("do not report") && refusal.contains(&absent.to_string()), "{refusal}");
+}
+
 async fn assert_whole(node: &Node) {
     let store = store_of(node).unwrap();
     let lacking = format!(
@@ -59,11 +69,13 @@ async fn nodes_are_wiped_in_turn_as_each_is_ready_and_an_old_directory_returns()
     cluster.start(first);
     assert_whole_when_ready(&cluster.nodes()[first]).await;
 
+    let second_store = store_of(&cluster.nodes()[second]).unwrap();
     unmount(&mut cluster, second);
-    cluster.start(second);
+    assert_absent(&cluster.nodes()[first], second_store).await;
+
     // A hurried operator asks another node at once.
-    let answer = cluster.nodes()[first].ctl(&["cluster", "wait-ready"]).unwrap();
-    assert_eq!(answer["silent_stores"], serde_json::json!([]));
+    cluster.start(second);
+    cluster.nodes()[first].ctl(&["cluster", "wait-ready"]).unwrap();
     assert_whole(&cluster.nodes()[second]).await;
 
     // The mount hides the directory that has the replicas now.
