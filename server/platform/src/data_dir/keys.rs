@@ -50,8 +50,9 @@ pub(super) fn check(directory: &Path, master_keys: Option<&MasterKeys>) -> anyho
         );
         ensure!(
             master_keys.is_none() || ![STATE, LOG, QUARANTINE].iter().any(has_entry),
-            "data directory {name} is not encrypted, and a store cannot be converted: leave out {FLAGS}, or replace the \
-             store by a new one"
+            "data directory {name} is not encrypted, and a store cannot be converted. If the node has never joined a \
+             cluster, as after a refusal for its missing key, empty the directory and start it again with the key. \
+             Otherwise leave out {FLAGS}, or replace the store by a new one"
         );
         return Ok(None);
     }
@@ -325,6 +326,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         create_state(&open(temp.path(), "").unwrap());
         assert!(refusal(temp.path(), "1").contains("is not encrypted"));
+        assert!(refusal(temp.path(), "1").contains("empty the directory and start it again with the key"));
         assert!(!temp.path().join(COPIES[0]).exists());
 
         let other = tempfile::tempdir().unwrap();
