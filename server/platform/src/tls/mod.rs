@@ -186,8 +186,10 @@ impl Tls {
             current.0 = versions;
             match self.reload_and_check() {
                 Ok(config) => {
+                    if !config.has_same_certificates(&current.1) {
+                        tracing::info!(certificate = %self.files.certificate.display(), "a new certificate is in use");
+                    }
                     current.1 = Arc::new(config);
-                    tracing::info!(certificate = %self.files.certificate.display(), "a new certificate is in use")
                 }
                 Err(error) => tracing::warn!(%error, "the last good certificate stays in use"),
             }
@@ -197,6 +199,10 @@ impl Tls {
 }
 
 impl LoadedConfig {
+    fn has_same_certificates(&self, other: &LoadedConfig) -> bool {
+        self.chain == other.chain && self.roots.roots == other.roots.roots
+    }
+
     fn check_node(&self, address: &str) -> io::Result<()> {
         use tokio_rustls::rustls::client::{WebPkiServerVerifier, danger::ServerCertVerifier};
         let LoadedConfig { chain, roots, .. } = self;
@@ -330,6 +336,10 @@ mod tests {
 
         issue("first", &[ServerAuth, ClientAuth]);
         let running = start().unwrap();
+        let first = running.current();
+        running.reload();
+        assert!(running.current().has_same_certificates(&first));
+
         for usage in [ServerAuth, ClientAuth] {
             issue("half", &[usage]);
             assert!(start().unwrap_err().to_string().contains("both serverAuth and clientAuth"));
@@ -340,6 +350,7 @@ mod tests {
         issue("unrestricted", &[]);
         running.reload();
         assert_eq!(running.subject().unwrap().name, "unrestricted");
+        assert!(!running.current().has_same_certificates(&first));
     }
 
     #[test]
