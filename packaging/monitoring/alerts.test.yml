@@ -509,3 +509,39 @@ tests:
               summary: The disk of a fails reads.
               description: They are tried again for five minutes before a file counts as damaged. Its log names the file.
       - {alertname: FlareDBDiskReadErrors, eval_time: 30m}
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_cron_failed_runs_total{job="flaredb",instance="a"}', values: 0x5 1x90}
+    alert_rule_test:
+      - {alertname: FlareDBCronJobFailing, eval_time: 4m}
+      - alertname: FlareDBCronJobFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: A cron job has failed within the last hour.
+              description: Its return_message in cron.job_run_details has the error.
+      - {alertname: FlareDBCronJobFailing, eval_time: 80m}
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_ttl_failed_rows_total{job="flaredb",instance="a"}', values: 0x5 3x120}
+      - {series: 'flaredb_ttl_failed_jobs_total{job="flaredb",instance="a"}', values: 0x90 1x35}
+    alert_rule_test:
+      - {alertname: FlareDBRowExpiryFailing, eval_time: 4m}
+      - alertname: FlareDBRowExpiryFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: Row-level TTL has left expired rows within the last hour.
+              description: The view flaredb.jobs has the table and its last_error.
+      - {alertname: FlareDBRowExpiryFailing, eval_time: 80m}
+      - alertname: FlareDBRowExpiryFailing
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: Row-level TTL has left expired rows within the last hour.
+              description: The view flaredb.jobs has the table and its last_error.

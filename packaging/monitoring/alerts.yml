@@ -246,6 +246,20 @@ groups:
           summary: "No node runs an enabled subscription."
           description: The page Replication of the console names it. Run flaredb ctl check, and look at the nodes' logs.
 
+      - alert: FlareDBCronJobFailing
+        expr: sum by (job) (increase(flaredb_cron_failed_runs_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A cron job has failed within the last hour."
+          description: Its return_message in cron.job_run_details has the error.
+
+      - alert: FlareDBRowExpiryFailing
+        expr: sum by (job) (increase(flaredb_ttl_failed_rows_total[1h]) + increase(flaredb_ttl_failed_jobs_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Row-level TTL has left expired rows within the last hour."
+          description: The view flaredb.jobs has the table and its last_error.
+
       - alert: FlareDBBackupsFailing
         expr: max by (job) (flaredb_backup_failing) > 0 or max by (job) (flaredb_backup_lag_seconds) > 900
         for: 10m

@@ -32,6 +32,7 @@ pub fn exposition(server: &Server) -> String {
 fn render(scrape: ScrapeRegistry, server: &Server) -> String {
     add_process_metrics(&scrape, server);
     add_task_metrics(&scrape, &server.tasks.standing().statuses());
+    add_job_metrics(&scrape, server);
     add_statement_metrics(&scrape, server);
     add_storage_metrics(&scrape, server);
     add_link_metrics(&scrape, &server.node.links());
@@ -121,6 +122,13 @@ fn add_task_metrics(scrape: &ScrapeRegistry, tasks: &[kv::supervisor::TaskStatus
 
     let failing = Vec::from_iter(tasks.iter().map(|task| (vec![task.name], u64::from(task.is_failing()))));
     scrape.gauges("task_failing", "1 if a standing task has failed within the last minute.", &["task"], &failing);
+}
+
+fn add_job_metrics(scrape: &ScrapeRegistry, server: &Server) {
+    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    scrape.counter("cron_failed_runs_total", "Runs of cron jobs that failed.", load(&server.cron_failures.runs));
+    scrape.counter("ttl_failed_jobs_total", "TTL jobs that ended with an error.", load(&server.ttl_failures.jobs));
+    scrape.counter("ttl_failed_rows_total", "Rows that a TTL job could not delete.", load(&server.ttl_failures.rows));
 }
 
 fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {

@@ -48,6 +48,7 @@ use crate::{
     http,
     rpc::{
         client::GrpcRpc,
+        known_addresses::KnownAddresses,
         links::FrameLinks,
         protection::{self, Protection},
         server,
@@ -96,6 +97,10 @@ pub struct Server {
     query_engines: (columnar::Engine, SpillSpace),
     /// The data directory and its engines.
     pub storage: Storage,
+    /// What has failed in this node's jobs of `pg_cron`.
+    pub(crate) cron_failures: Arc<cron::FailureCounts>,
+    /// What has failed in this node's jobs of row-level TTL.
+    pub(crate) ttl_failures: Arc<ttl::FailureCounts>,
 }
 
 struct Listeners {
@@ -181,8 +186,7 @@ impl Server {
         };
 
         let node = Node::open(node_config(&settings, data_dir.location()?), drivers)?;
-        let weak_node = Arc::downgrade(&node);
-        routes.expect_peers(move |address| weak_node.upgrade().map(|node| node.stores_at(address)).unwrap_or_default());
+        routes.expect_peers(KnownAddresses(Arc::downgrade(&node)));
         let session_hosts = SessionHosts { node: node.clone(), channels: channels.clone() };
         sql_listener.relay.peers.get_or_init(|| Arc::new(session_hosts));
         settings.memory.enforce(&node);
@@ -212,6 +216,8 @@ impl Server {
             settings,
             query_engines: engines,
             storage,
+            cron_failures: Arc::default(),
+            ttl_failures: Arc::default(),
         });
         server.clone().serve(ports);
         Ok(server)
@@ -342,12 +348,16 @@ impl Server {
 
         let node = Arc::clone(sql_node);
         let stopping = self.stopping.subscribe();
-        let run_ttl = move || ttl::run(Arc::clone(&node), Box::pin(wait_for_stop(stopping.clone())));
+        let failures = Arc::clone(&self.ttl_failures);
+        let run_ttl =
+            move || ttl::run(Arc::clone(&node), Arc::clone(&failures), Box::pin(wait_for_stop(stopping.clone())));
         self.tasks.spawn_restartable(ttl::TASK_NAME, run_ttl);
 
         let node = Arc::clone(sql_node);
         let stopping = self.stopping.subscribe();
-        let run_cron = move || cron::run(Arc::clone(&node), Box::pin(wait_for_stop(stopping.clone())));
+        let failures = Arc::clone(&self.cron_failures);
+        let run_cron =
+            move || cron::run(Arc::clone(&node), Arc::clone(&failures), Box::pin(wait_for_stop(stopping.clone())));
         self.tasks.spawn_restartable(cron::TASK_NAME, run_cron);
     }
 

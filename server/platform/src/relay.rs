@@ -27,7 +27,7 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::{
-    peer_check::{ExpectedPeers, Peer},
+    peer_check::{ExpectedPeers, StoreAddresses},
     port_secret::Callees,
     resolver::Resolver,
     socket::{CONNECT_TIMEOUT, Socket, tls_handshake},
@@ -71,10 +71,10 @@ impl Routes {
         Routes { resolver, ..self }
     }
 
-    /// Makes each new connection fail unless it reaches one of the stores that `lookup` returns for its address.
+    /// Makes each new connection fail unless it reaches one of the stores that `addresses` has at its address.
     /// Anybody may answer at an address without stores. Only the first call counts.
-    pub fn expect_peers(&self, lookup: impl Fn(&str) -> Vec<Peer> + Send + Sync + 'static) {
-        self.expected_peers.set(Box::new(lookup));
+    pub fn expect_peers(&self, addresses: impl StoreAddresses + 'static) {
+        self.expected_peers.set(Box::new(addresses));
     }
 
     /// Returns routes that expect the same stores as these, but do not follow their relays.

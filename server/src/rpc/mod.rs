@@ -24,6 +24,7 @@ mod encryption;
 mod frames;
 mod incoming;
 mod key_text;
+pub(crate) mod known_addresses;
 pub mod links;
 pub mod protection;
 mod public_kv;

@@ -13,6 +13,7 @@ use session::SqlNode;
 
 use crate::{
     plan::{self, Action, Calendar},
+    run::FailureCounts,
     tables::CronTables,
 };
 
@@ -33,13 +34,14 @@ fn scheduled_database(gateway: &Gateway) -> Option<String> {
 }
 
 /// Runs this node's share of the jobs, until `stop` completes.
-pub fn run(node: Arc<SqlNode>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+pub fn run(node: Arc<SqlNode>, failures: Arc<FailureCounts>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
     let gateway = Arc::clone(node.gateway());
-    run_launcher(gateway, Box::new(CronLauncher { node, actions: Vec::new() }), stop)
+    run_launcher(gateway, Box::new(CronLauncher { node, failures, actions: Vec::new() }), stop)
 }
 
 struct CronLauncher {
     node: Arc<SqlNode>,
+    failures: Arc<FailureCounts>,
     /// The actions in progress, each with the run that it may start.
     actions: Vec<JobHandle<()>>,
 }
@@ -94,18 +96,24 @@ impl CronLauncher {
         // The next round does its own waiting.
         let mut launch_plan = LaunchPlan::repeat_after(Duration::ZERO);
         for (job, action) in plan.into_iter().take(room) {
-            let performing = perform(tables.clone(), Arc::clone(&settings), job, action);
+            let performing = perform(tables.clone(), Arc::clone(&settings), job, action, Arc::clone(&self.failures));
             self.actions.push(launch_plan.start(performing.boxed()));
         }
         Ok(launch_plan)
     }
 }
 
-async fn perform(tables: CronTables, settings: Arc<CronSettings>, job: i64, action: Action) {
+async fn perform(
+    tables: CronTables,
+    settings: Arc<CronSettings>,
+    job: i64,
+    action: Action,
+    failures: Arc<FailureCounts>,
+) {
     let requested_at = tables.node.gateway().config().clock.now();
     let applied = async { tables.apply(job, action, tables.now().await?, settings.logs_run).await };
     match applied.await {
-        Ok(Some(claim)) => crate::run::run(&tables, &settings, &claim, requested_at).await,
+        Ok(Some(claim)) => crate::run::run(&tables, &settings, &claim, requested_at, &failures).await,
         Ok(None) => {}
         Err(error) => tracing::warn!(job, %error, "the state of a cron job was not changed"),
     }

@@ -25,3 +25,4 @@ mod run;
 mod tables;
 
 pub use launcher::{TASK_NAME, run};
+pub use run::FailureCounts;

@@ -1,6 +1,10 @@
 //! One run of a job: a session of the job's owner, and the lease that is renewed beside it.
 
-use std::{pin::pin, time::Duration};
+use std::{
+    pin::pin,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use catalog::{
     configuration::cron::CronSettings,
@@ -22,8 +26,21 @@ const MAX_UNRENEWED: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs()
 /// How often the end of a run is written before it is left to the expiry of its lease.
 const MAX_FINISH_ATTEMPTS: u32 = 10;
 
+/// What has failed on one node since its start.
+#[derive(Debug, Default)]
+pub struct FailureCounts {
+    /// The runs that have ended with an error, or were canceled.
+    pub runs: AtomicU64,
+}
+
 /// Runs a claimed firing, and records how it has ended. The claim was requested at `claimed_at`.
-pub(crate) async fn run(tables: &CronTables, settings: &CronSettings, claim: &Claim, claimed_at: kv::Instant) {
+pub(crate) async fn run(
+    tables: &CronTables,
+    settings: &CronSettings,
+    claim: &Claim,
+    claimed_at: kv::Instant,
+    failures: &FailureCounts,
+) {
     if settings.logs_statement {
         tracing::info!(target: SQL_LOG, job = claim.job, command = claim.command, "a cron job starts");
     }
@@ -48,6 +65,9 @@ pub(crate) async fn run(tables: &CronTables, settings: &CronSettings, claim: &Cl
         }
         Err(error) => (0, Err(error)),
     };
+    if outcome.is_err() {
+        failures.runs.fetch_add(1, Ordering::Relaxed);
+    }
 
     for _ in 0..MAX_FINISH_ATTEMPTS {
         let Err(error) = tables.finish(claim, pid, &outcome).await else { return };

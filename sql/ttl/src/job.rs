@@ -1,7 +1,10 @@
 //! One pass over a table. A batch that cannot be deleted is halved until the rows at fault are found. Those are left
 //! for the next pass.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use bytes::Bytes;
 use catalog::{
@@ -23,15 +26,24 @@ use crate::{
 /// How often a page is repeated before the job fails.
 const MAX_RETRIES: u32 = 5;
 
+/// What has failed on one node since its start.
+#[derive(Debug, Default)]
+pub struct FailureCounts {
+    /// The jobs that have ended with an error.
+    pub jobs: AtomicU64,
+    /// The rows that were left for the next job. Each job counts them again.
+    pub rows: AtomicU64,
+}
+
 /// Deletes the table's expired rows. Ends early if the table is dropped, rewritten or paused, or loses its expression.
-pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &TtlPolicy) -> SqlResult<()> {
+pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &TtlPolicy, failures: &FailureCounts) -> SqlResult<()> {
     let mut position = Some(first.table.rows().start);
     let mut retries = 0;
     while let Some(start) = position.clone() {
         let catalog = node.gateway().database_catalog(first.database.id).await?;
         let policy = TtlPolicy::of(&catalog, &first.database, first.table.id);
         let Some(policy) = policy.filter(|policy| policy.table.storage_id == first.table.storage_id) else { break };
-        match process_page(node, job, &policy, start).await {
+        match process_page(node, job, &policy, start, failures).await {
             Ok(next) => {
                 position = next;
                 retries = 0;
@@ -75,6 +87,7 @@ async fn process_page(
     job: &Job,
     policy: &Arc<TtlPolicy>,
     start: Bytes,
+    failures: &FailureCounts,
 ) -> SqlResult<Option<Bytes>> {
     if let Some(reason) = refusal_reason(node.gateway(), policy).await? {
         job.skip_after(reason);
@@ -97,7 +110,10 @@ async fn process_page(
                 }
             }
             DeletionOutcome::PolicyChanged => return Ok(Some(start)),
-            DeletionOutcome::Failed(error) if batch.len() == 1 => job.skip_after(error),
+            DeletionOutcome::Failed(error) if batch.len() == 1 => {
+                failures.rows.fetch_add(1, Ordering::Relaxed);
+                job.skip_after(error);
+            }
             DeletionOutcome::Failed(_) => batches.extend(batch.chunks(batch.len().div_ceil(2)).rev()),
         }
     }

@@ -1,6 +1,10 @@
 //! Starts the TTL jobs of one node. While no table has TTL, it has no timer, and waits for a change of the catalog.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use catalog::{CatalogSnapshot, Database, RelationId, error::SqlResult, summary::Feature};
 use futures::{FutureExt, future::BoxFuture};
@@ -11,7 +15,10 @@ use gateway::{
 use kv::{Instant, JobKind};
 use session::SqlNode;
 
-use crate::{job, policy::TtlPolicy};
+use crate::{
+    job::{self, FailureCounts},
+    policy::TtlPolicy,
+};
 
 /// The name of the service's standing task.
 pub const TASK_NAME: &str = "row-level TTL";
@@ -41,10 +48,11 @@ impl JobSchedule {
 }
 
 /// Runs this node's share of the TTL jobs, until `stop` completes. While the node is cut off, it starts none.
-pub fn run(node: Arc<SqlNode>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+pub fn run(node: Arc<SqlNode>, failures: Arc<FailureCounts>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
     let gateway = Arc::clone(node.gateway());
     let launcher = TtlLauncher {
         node,
+        failures,
         catalog_version: None,
         ttl_versions: BTreeMap::new(),
         schedules: BTreeMap::new(),
@@ -55,6 +63,7 @@ pub fn run(node: Arc<SqlNode>, stop: BoxFuture<'static, ()>) -> BoxFuture<'stati
 
 struct TtlLauncher {
     node: Arc<SqlNode>,
+    failures: Arc<FailureCounts>,
     /// The version of the catalog that `schedules` were made from.
     catalog_version: Option<u64>,
     /// For each database with schedules: its name, and the version of its last change to a table with a TTL.
@@ -97,7 +106,7 @@ impl TtlLauncher {
             && gateway.check_connected().is_ok()
             && let Some((table, policy)) = self.most_overdue_table(now)
         {
-            let job = try_job(Arc::clone(&self.node), policy);
+            let job = try_job(Arc::clone(&self.node), policy, Arc::clone(&self.failures));
             self.jobs.insert(table, plan.start(job.boxed()));
         }
         plan
@@ -170,10 +179,15 @@ impl TtlLauncher {
 }
 
 /// Runs a table's job, unless another node does or has lately done so. Returns whether it has succeeded on this node.
-async fn try_job(node: Arc<SqlNode>, policy: Arc<TtlPolicy>) -> bool {
+async fn try_job(node: Arc<SqlNode>, policy: Arc<TtlPolicy>, failures: Arc<FailureCounts>) -> bool {
     let client = node.gateway().client();
     let key = policy.table.rows().start;
     let Some(job) = client.start_exclusive_job(JobKind::ExpiredRows, key, policy.interval).await else { return false };
-    let result = catalog::user_types::in_session(policy.database.id, job::run(&node, &job, &policy).boxed()).await;
-    job.end(result).inspect_err(|error| tracing::warn!(table = policy.table.name, %error, "a TTL job failed")).is_ok()
+    let result =
+        catalog::user_types::in_session(policy.database.id, job::run(&node, &job, &policy, &failures).boxed()).await;
+    let Err(error) = job.end(result) else { return true };
+
+    failures.jobs.fetch_add(1, Ordering::Relaxed);
+    tracing::warn!(table = policy.table.name, %error, "a TTL job failed");
+    false
 }

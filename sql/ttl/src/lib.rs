@@ -27,4 +27,5 @@ mod launcher;
 mod policy;
 mod search_path;
 
+pub use job::FailureCounts;
 pub use launcher::{TASK_NAME, run};

@@ -10,6 +10,8 @@ use tests::{
 };
 use tokio_postgres::Client;
 
+use crate::metrics::scrape;
+
 /// Waits until the condition holds.
 async fn wait_for(client: &Client, condition: &str) {
     wait::until(condition, Duration::from_secs(90), || async {
@@ -47,6 +49,21 @@ async fn each_firing_runs_once_and_jobs_outlive_their_node() {
     rows(&client, "SELECT cron.unschedule(2)").await;
     let cancelled = "jobid = 2 AND return_message LIKE '%job canceled'";
     wait_for(&client, &format!("SELECT count(*) = 1 FROM cron.job_run_details WHERE {cancelled}")).await;
+}
+
+#[tokio::test]
+async fn only_failed_runs_are_counted() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.expect("the cluster is ready");
+
+    rows(&client, "CREATE EXTENSION pg_cron; SELECT cron.schedule('1 second', 'SELECT 1')").await;
+    wait_for(&client, "SELECT bool_or(status = 'succeeded') FROM cron.job_run_details").await;
+    assert_eq!(scrape(node).await.unwrap()["flaredb_cron_failed_runs_total"], 0.0);
+
+    rows(&client, "SELECT cron.schedule('1 second', 'SELECT 1 / 0')").await;
+    wait_for(&client, "SELECT bool_or(status = 'failed') FROM cron.job_run_details").await;
+    assert!(scrape(node).await.unwrap()["flaredb_cron_failed_runs_total"] >= 1.0);
 }
 
 #[tokio::test]

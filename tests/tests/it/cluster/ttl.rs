@@ -10,6 +10,8 @@ use tests::{
 };
 use tokio_postgres::Client;
 
+use crate::metrics::scrape;
+
 const TTL: &str = "ttl_expiration_expression = 'e', ttl_job_interval = '1s'";
 const JOBS: &str = "flaredb.jobs WHERE kind = 'expired rows'";
 const OPTIONS: &str = "SELECT relname, unnest(reloptions) FROM pg_class WHERE relname IN ('t', 'l', 'h')";
@@ -98,7 +100,7 @@ async fn rows_expire_under_every_kind_of_key() {
 
 #[tokio::test]
 async fn the_owner_deletes_only_rows_that_are_still_expired_and_free() {
-    let (_cluster, client) = start(1).await;
+    let (cluster, client) = start(1).await;
     // Row 2 is referenced. The trigger extends the life of row 8, which the scan has already proposed.
     let setup = format!(
         "CREATE ROLE alice; GRANT ALL ON SCHEMA public TO alice; SET ROLE alice;
@@ -113,6 +115,10 @@ async fn the_owner_deletes_only_rows_that_are_still_expired_and_free() {
     wait_for(&client, "SELECT array_agg(k ORDER BY k) FROM t", "{2,8}").await;
     assert_eq!(rows(&client, "SELECT who, count(*) FROM log GROUP BY 1").await, "alice|7");
     wait_for(&client, &format!("SELECT min(failures) FROM {JOBS} AND state = 'succeeded'"), "1").await;
+
+    let samples = scrape(&cluster.nodes()[0]).await.unwrap();
+    assert!(samples["flaredb_ttl_failed_rows_total"] >= 1.0);
+    assert_eq!(samples["flaredb_ttl_failed_jobs_total"], 0.0);
 }
 
 #[tokio::test]
