@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use catalog::error::{Severity, SqlError, SqlState};
+use gateway::Gateway;
 use kv::Txn;
 use parking_lot::Mutex;
 
@@ -26,13 +27,15 @@ impl FinalCommit {
     }
 
     /// Returns the error for a statement that `cause` has ended, and forgets the commit. That is `cause` itself only if
-    /// the commit has not happened, and no longer can.
-    pub fn error_for(&self, cause: SqlError) -> SqlError {
+    /// the commit has not happened, and no longer can. Otherwise `gateway` publishes it in the background.
+    pub fn error_for(&self, gateway: &Arc<Gateway>, cause: SqlError) -> SqlError {
         let txn = self.0.lock().take();
         let may_be_valid = txn.is_some_and(|txn| txn.commit_gate().close());
         if !may_be_valid {
             return cause;
         }
+
+        gateway.config().spawn.spawn(Arc::clone(gateway).publish_stored_version());
 
         let message = "the outcome of the index build is unknown";
         let unknown = SqlError::new(SqlState::TRANSACTION_RESOLUTION_UNKNOWN, message)

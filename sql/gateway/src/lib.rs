@@ -641,6 +641,32 @@ impl Gateway {
         Ok(())
     }
 
+    /// Publishes the stored catalog version, after a schema change whose outcome its session has not learnt. The read
+    /// settles a commit that has left its locks behind. If the cluster stays unavailable, this gives up, and leaves the
+    /// version to [`Self::reconcile_placement`].
+    pub fn publish_stored_version(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let clock = &self.config.clock;
+            let deadline = clock.now() + PUBLISH_PATIENCE;
+            while let Err(error) = self.try_publish_stored_version().await {
+                if clock.now() >= deadline {
+                    tracing::warn!(%error, "a schema change with an unknown outcome was not published yet");
+                    return;
+                }
+                clock.sleep(PUBLISH_PAUSE).await;
+            }
+        })
+    }
+
+    async fn try_publish_stored_version(&self) -> SqlResult<()> {
+        let stored = store::version(&self.client().begin().await?).await?;
+        // A later version has a publisher of its own. This node may know `stored` from a read, and be the only one.
+        if stored < self.known_catalog().version {
+            return Ok(());
+        }
+        self.publish(stored.into()).await
+    }
+
     /// Handles the announcement that a session, on any node, wants a DDL lock on a table. Returns the conflicting locks
     /// of this node's sessions. A node that has not started ignores it, and reads all table locks at startup.
     async fn on_lock_announced(&self, call: CallBackRequest) -> GatewayResponse {

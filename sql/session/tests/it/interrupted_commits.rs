@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicUsize, Ordering},
+    atomic::{AtomicU64, AtomicUsize, Ordering},
 };
 
 use catalog::error::SqlState;
@@ -88,6 +88,58 @@ async fn a_session_that_ends_keeps_its_locks_until_its_commit_in_doubt_has_ended
         assert!(seen == [["in doubt"]] || (loses_queue && seen.is_empty()), "{seen:?}");
         let sessions = node.gateway().local_sessions();
         assert!(sessions.liveness(holder, LivenessRule::LeaseExpiry).await.unwrap().is_gone());
+    }
+}
+
+/// Cancels the two-phase commit of `writer`, which writes `name`, when its deciding request is on its way. That reaches
+/// the store when the result is dropped.
+async fn interrupt_decision(local: &LocalKv, writer: &mut LocalSession, name: &'static str) -> oneshot::Sender<()> {
+    let (hold, released) = oneshot::channel::<()>();
+    let released = released.shared();
+    let backend = Arc::clone(writer.backend());
+    let start_ts = AtomicU64::new(0);
+    local.intercept(move |request| match &request.body {
+        Some(Body::Prewrite(prewrite)) => {
+            prewrite.mutations.iter().find(|mutation| String::from_utf8_lossy(&mutation.value).contains(name))?;
+            start_ts.store(prewrite.start_ts, Ordering::SeqCst);
+            None
+        }
+        Some(Body::Commit(commit)) => {
+            // Only the first request decides.
+            start_ts.compare_exchange(commit.start_ts, 0, Ordering::SeqCst, Ordering::SeqCst).ok()?;
+            backend.cancel.cancel();
+            Some(released.clone().map(drop).boxed())
+        }
+        _ => None,
+    });
+
+    let error = rows(writer, "COMMIT").await.unwrap_err();
+    assert_eq!(error.sqlstate, SqlState::TRANSACTION_RESOLUTION_UNKNOWN, "{error}");
+    hold
+}
+
+#[tokio::test]
+async fn a_schema_change_in_doubt_is_published_before_its_session_reads_again() {
+    for (change, read_back) in [
+        ("CREATE ROLE doubted", "SELECT 'found' FROM pg_roles WHERE rolname = 'doubted'"),
+        ("CREATE TABLE doubted (a int)", "SELECT 'found' FROM pg_class WHERE relname = 'doubted'"),
+    ] {
+        let local = local();
+        let writer_node = node(&local).await;
+        let observer_node = node(&local).await;
+        let mut writer = connect(&writer_node);
+        let mut observer = connect(&observer_node);
+        rows(&mut writer, "CREATE TABLE t (k int PRIMARY KEY)").await.unwrap();
+
+        // So many rows, in another region than the catalog, take two phases.
+        rows(&mut writer, "BEGIN; INSERT INTO t SELECT generate_series(1, 300)").await.unwrap();
+        rows(&mut writer, change).await.unwrap();
+        drop(interrupt_decision(&local, &mut writer, "doubted").await);
+
+        for session in [&mut writer, &mut observer] {
+            assert_eq!(rows(session, read_back).await.unwrap(), [["found"]], "{change}");
+            assert_eq!(rows(session, "SELECT count(*)::text FROM t").await.unwrap(), [["300"]], "{change}");
+        }
     }
 }
 

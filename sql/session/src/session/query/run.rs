@@ -75,7 +75,8 @@ impl Session {
         }
 
         // The lease is read first. Its renewal between the two steps would make old settings count as current.
-        self.transaction.has_outdated_settings = !self.catalog.holds();
+        self.transaction.has_outdated_settings =
+            !self.catalog.holds() || self.transaction.schema_change_in_doubt.is_some();
         self.settings_editor().reload_system_settings();
 
         // Show the statement in `pg_stat_activity`.
@@ -106,12 +107,19 @@ impl Session {
         self.transaction.check_schema_current(&self.catalog)
     }
 
-    /// Waits for the catalog lease, and then applies the audit settings and quotas that have changed while the node had
-    /// none. Fails with 57P03 if the lease is not renewed.
+    /// Waits for the catalog lease and for the session's schema change in doubt. Then applies the audit settings and
+    /// quotas that have changed meanwhile. Fails with 57P03 if the lease is not renewed.
     async fn await_current_settings(&mut self) -> SqlResult<()> {
-        let lease = self.catalog.held();
+        let catalog = Arc::clone(&self.catalog);
+        let schema_change = self.transaction.schema_change_in_doubt.clone();
+        let current = async move {
+            catalog.held().await?;
+            let Some(schema_change) = schema_change else { return Ok(()) };
+            schema_change.await;
+            catalog.held().await
+        };
         // A lease that was in doubt at the statement's start may have turned out to be over.
-        let outcome = run_interruptible(self, lease).await.and_then(|()| self.backend.advisory.check());
+        let outcome = run_interruptible(self, current).await.and_then(|()| self.backend.advisory.check());
         if outcome.is_err() {
             self.abort_after_error(false);
             return outcome;
@@ -119,6 +127,7 @@ impl Session {
 
         self.settings_editor().reload_system_settings();
         self.transaction.has_outdated_settings = false;
+        self.transaction.schema_change_in_doubt = None;
         Ok(())
     }
 

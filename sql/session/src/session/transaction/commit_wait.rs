@@ -14,6 +14,9 @@
 //! The commit itself goes on in the background, where it settles the outcome and removes its locks. After 08007 it may
 //! still take effect, so the transaction's table locks and advisory locks last until it has ended. A lock counts only
 //! while its holder's node lists the session, so a session that ends meanwhile stays listed for that long.
+//!
+//! A schema change is invisible until its catalog version is published. So after 08007 the background task also
+//! publishes the stored version, before it releases the locks. The session's next statement that may read waits for it.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -24,7 +27,7 @@ use catalog::{
 };
 use futures::{
     FutureExt,
-    future::{BoxFuture, Either, join_all, select},
+    future::{BoxFuture, Either, join_all, ready, select},
 };
 use gateway::cancel::{StatementGuard, statement_timeout_error, transaction_timeout_error};
 use kv::{Instant, Txn};
@@ -158,15 +161,24 @@ impl TransactionAccess<'_> {
     /// Awaits `decision`, which commits or prepares `txn`. `to_sql_error` converts its error.
     ///
     /// If `wait` is interrupted, fails with the cause only if the decision can no longer be made, and else with 08007.
+    /// `changes_catalog` means that `txn` writes a catalog version, which is then published in the background.
     pub(super) async fn await_decision<T: Send + 'static, E: Send + 'static>(
         &mut self,
         wait: &CommitWait,
         txn: &Txn,
         mut decision: BoxFuture<'static, Result<T, E>>,
+        changes_catalog: bool,
         to_sql_error: fn(&Self, E) -> SqlError,
     ) -> SqlResult<()> {
         let cause = match wait.run(&mut decision).await {
-            Ok(outcome) => return outcome.map(drop).map_err(|error| to_sql_error(self, error)),
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(error)) => {
+                let error = to_sql_error(self, error);
+                if changes_catalog && error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN {
+                    self.settle_in_background(ready(()).boxed(), changes_catalog);
+                }
+                return Err(error);
+            }
             Err(cause) => cause,
         };
 
@@ -182,20 +194,36 @@ impl TransactionAccess<'_> {
                 if to_sql_error(self, error).sqlstate != SqlState::TRANSACTION_RESOLUTION_UNKNOWN {
                     return Err(cause);
                 }
+                if changes_catalog {
+                    self.settle_in_background(ready(()).boxed(), changes_catalog);
+                }
             }
-            Either::Right(((), decision)) => self.keep_locks_until(decision.map(drop).boxed()),
+            Either::Right(((), decision)) => self.settle_in_background(decision.map(drop).boxed(), changes_catalog),
         }
 
         let unknown = SqlError::from(kv::Error::CommitUnknown(format!("The wait has ended: {}.", cause.message)));
         Err(if cause.severity == Severity::Fatal { unknown.fatal() } else { unknown })
     }
 
-    /// Runs `decision` in the background. The locks of the session's transaction last until it has ended.
-    fn keep_locks_until(&mut self, decision: BoxFuture<'static, ()>) {
+    /// Runs `decision` in the background, and then publishes the catalog if the transaction changes it. The locks of
+    /// the session's transaction last until both have ended.
+    fn settle_in_background(&mut self, decision: BoxFuture<'static, ()>, changes_catalog: bool) {
         // The session's fence serves its next transaction. Like a prepared transaction, this one has no session now.
         let fence = self.catalog.fence(PREPARED_PID, self.backend.database.id);
         fence.take_over_commit(&self.transaction.fence);
-        let ended = decision.map(move |()| fence.end()).boxed().shared();
+        let publication = changes_catalog.then(|| Arc::clone(self.gateway).publish_stored_version());
+        let settling = async move {
+            decision.await;
+            // The fence ends first, because this node's acknowledgement of the new version may wait for it.
+            fence.end();
+            if let Some(publication) = publication {
+                publication.await;
+            }
+        };
+        let ended = settling.boxed().shared();
+        if changes_catalog {
+            self.transaction.schema_change_in_doubt = Some(ended.clone());
+        }
 
         let has_table_locks = self.transaction.tables.place() > 0;
         if has_table_locks {

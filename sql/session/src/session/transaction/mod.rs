@@ -254,7 +254,8 @@ pub(super) struct Transaction {
     /// Whether the client's current message has done something that a rollback does not undo, such as a procedure's
     /// COMMIT. It then must not be retried.
     pub has_lasting_effect: bool,
-    /// Whether the session has last read the cluster's settings without a catalog lease, and so may lack a change.
+    /// Whether the session has last read the cluster's settings without a catalog lease, or with a schema change in
+    /// doubt, and so may lack a change.
     pub has_outdated_settings: bool,
     /// Whether the running statement has computed its write from a row read from a follower, which may be outdated
     /// ([`Txn::get_speculative`]).
@@ -274,6 +275,8 @@ pub(super) struct Transaction {
     pub lock_release: Option<LockRelease>,
     /// The commits that go on in the background after 08007, under table locks or advisory locks of the session.
     commits_in_doubt: Vec<Shared<BoxFuture<'static, ()>>>,
+    /// Completes when the schema change that has last ended with 08007 is settled and published.
+    pub schema_change_in_doubt: Option<Shared<BoxFuture<'static, ()>>>,
     /// The commit by which the running CREATE INDEX CONCURRENTLY makes its index valid.
     pub final_commit: FinalCommit,
 }
@@ -330,6 +333,7 @@ impl Transaction {
             cumulative: CumulativeStatistics::new(counters, gateway.spill_space(backend)),
             lock_release: None,
             commits_in_doubt: Vec::new(),
+            schema_change_in_doubt: None,
             final_commit: FinalCommit::default(),
         }
     }
@@ -856,7 +860,11 @@ impl TransactionAccess<'_> {
                 None => committing.commit(options).await,
             }
         };
-        self.await_decision(&wait, txn, commit.boxed(), |access, error| access.view().to_sql_error(error)).await?;
+        let changes_catalog = version.is_some();
+        self.await_decision(&wait, txn, commit.boxed(), changes_catalog, |access, error| {
+            access.view().to_sql_error(error)
+        })
+        .await?;
         Ok(version)
     }
 

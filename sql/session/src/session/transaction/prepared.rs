@@ -160,7 +160,7 @@ impl Session {
             transactions.prepare(&preparing_txn, record, bound, limit).await
         };
         self.transaction()
-            .await_decision(&wait, &txn, preparing.boxed(), |access, error| access.convert_prepare_error(error))
+            .await_decision(&wait, &txn, preparing.boxed(), false, |access, error| access.convert_prepare_error(error))
             .await?;
 
         // Delete the storage of tables and indexes that the transaction has created and discarded again.

@@ -170,7 +170,7 @@ impl Session {
                 Ok(tag) if single => self.commit().await.map(|()| tag),
                 other => other,
             };
-            let result = result.map_err(|cause| self.transaction.final_commit.error_for(cause));
+            let result = result.map_err(|cause| self.transaction.final_commit.error_for(&self.gateway, cause));
             self.transaction.final_commit.clear();
 
             match result {

@@ -177,7 +177,7 @@ impl Session {
                     let built = guard
                         .run(rebuild.concurrently(&gateway, database, &holder, &lock_request, &final_commit))
                         .await
-                        .map_err(|cause| final_commit.error_for(cause));
+                        .map_err(|cause| final_commit.error_for(&gateway, cause));
                     // After a failure, an invalid index returns to the state in which it constrains no write.
                     if built.is_err() && !index.descriptor.public {
                         abandon_build(&gateway, catalog::RelationId { database, oid: id }, index.descriptor.id).await;
