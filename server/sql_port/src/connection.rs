@@ -200,7 +200,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     fn decode(&self, frame: Frame) -> Result<PgWireFrontendMessage, MessageError> {
-        Ok(frame.in_utf8(self.session.client_encoding())?.decode()?)
+        let encoding = self.session.client_encoding();
+        Ok(frame.try_map(|message| crate::recode::from_client(message, encoding))?.decode()?)
     }
 
     async fn next_message(&mut self) -> Result<Frame, MessageError> {

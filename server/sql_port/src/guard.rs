@@ -1,4 +1,5 @@
 //! Validates client input before the decoders of the crate `pgwire` see it. This module does no I/O.
+//! A fuzzer compiles this file alone, so it uses no other code of FlareDB.
 //!
 //! ```text
 //!  first packets    length (4) ‖ code (4) ‖ rest               ── opening ──▶ SSLRequest, CancelRequest, Startup …
@@ -177,9 +178,9 @@ impl Frame {
         b"PBDECH".contains(&self.kind())
     }
 
-    /// Converts the message's strings from the client's encoding to UTF-8. Fails with 22021 or 22P05.
-    pub fn in_utf8(self, encoding: pg::Encoding) -> Result<Frame, catalog::error::SqlError> {
-        super::recode::from_client(self.0, encoding).map(Frame)
+    /// Replaces the message by what `convert` makes of it, which must be a complete message too.
+    pub fn try_map<E>(self, convert: impl FnOnce(BytesMut) -> Result<BytesMut, E>) -> Result<Frame, E> {
+        convert(self.0).map(Frame)
     }
 
     /// Validates and decodes the message. Parameters and COPY data remain slices of the read buffer; names and SQL text
