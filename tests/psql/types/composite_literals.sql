@@ -41,3 +41,7 @@ create type box1 as (s small);
 create function g(b box1 default '(5)') returns int language sql return (b).s;
 alter domain small add check (value < 3);
 select g('(1)');
+-- A cast from text to a row or an array is not computed while planning.
+select '(5)'::text::box1 where false;
+select '{x}'::text::int[] where false;
+select '(5)'::text::box1;

@@ -82,7 +82,7 @@ const CURRENT_SETTING: [u32; 2] = [2077, 3294];
 /// The `pg_proc.oid` of `current_schema()`.
 const CURRENT_SCHEMA: u32 = 1402;
 /// The `pg_proc.oid` of `int4in`. FlareDB's replacement for it also parses the other numeric types.
-const NUMBER_INPUT: u32 = 42;
+pub(crate) const NUMBER_INPUT: u32 = 42;
 /// The `pg_proc.oid` of `substring(text, text, text)`, followed by those of the two functions that its SQL body calls.
 const SUBSTRING_SIMILAR: u32 = 2074;
 const SUBSTRING_REGEX: u32 = 2073;
