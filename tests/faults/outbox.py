@@ -100,7 +100,8 @@ def run(server, number, level, options):
                 victim = None
         for writer in writers:
             writer.result()
-        server.wait_for_all_nodes()
+        if options.kill:
+            server.wait_for_all_nodes()
 
         wait_for("xmin passes all rows", CATCH_UP_SECONDS, lambda: reader.query(HELD_BACK) == [(0,)])
         while reader.advance():
