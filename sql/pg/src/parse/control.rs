@@ -101,6 +101,11 @@ impl ControlStatement {
         })
     }
 
+    /// Returns whether this is a ROLLBACK of the whole transaction.
+    pub fn is_rollback(&self) -> bool {
+        matches!(self, Self::Transaction(TransactionControl::Rollback { .. }))
+    }
+
     /// Returns whether this is COMMIT, PREPARE TRANSACTION, ROLLBACK or ROLLBACK TO, which a failed transaction allows.
     pub fn ends_transaction(&self) -> bool {
         use TransactionControl::{Commit, Prepare, Rollback, RollbackTo};

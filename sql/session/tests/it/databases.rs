@@ -143,6 +143,24 @@ async fn a_large_change_is_read_by_the_next_statement_of_its_database() {
     assert_eq!(run(&mut reader, "SELECT *, f()::text FROM t").await, ["a", "b", "c", "300000"]);
 }
 
+/// A node that is cut off cannot read it.
+#[tokio::test]
+async fn a_rollback_does_not_read_the_catalog() {
+    let local = local();
+    let (first, second) = two_nodes(&local).await;
+    let mut writer = connect(&first);
+    let mut reader = connect(&second);
+    run(&mut reader, "BEGIN").await;
+
+    let body = "x".repeat(300_000);
+    run(&mut writer, &format!("CREATE FUNCTION f() RETURNS int LANGUAGE sql AS $$SELECT length('{body}')$$")).await;
+    assert!(!leased(&second).is_ready(catalog::database::FIRST));
+
+    run(&mut reader, "ROLLBACK;").await;
+    assert!(!leased(&second).is_ready(catalog::database::FIRST));
+    assert_eq!(run(&mut reader, "SELECT f()::text").await, ["300000"]);
+}
+
 #[tokio::test]
 async fn a_role_is_kept_by_its_objects_in_a_database_that_is_not_loaded() {
     let local = local();

@@ -16,6 +16,7 @@ use crate::{
     session::{
         ClientRequestInProgress, Session, StatementDescription, Step, TransactionStatus,
         host::tables::StatementOrCursorMetadata,
+        utility::{ClassifiedStatement, parse_and_classify},
     },
 };
 
@@ -27,7 +28,7 @@ impl Session {
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
         let sql = &*self.accept_text(sql)?;
-        self.await_database().await?;
+        self.await_database_unless(|session| session.is_rollback_text(sql)).await?;
         let prepared = self.preparer().prepare(sql, param_oids);
         let prepared = match prepared {
             Ok(prepared) if prepared.plan.as_of.is_some() => self.describe_as_of(prepared).await,
@@ -63,14 +64,33 @@ impl Session {
 
     /// Waits until this node has the newest catalog of the session's database, before a message's names are resolved.
     /// After an error the transaction is aborted.
-    pub(crate) async fn await_database(&mut self) -> SqlResult<()> {
+    pub(crate) fn await_database(&mut self) -> impl Future<Output = SqlResult<()>> {
+        self.await_database_unless(|_| false)
+    }
+
+    /// Like [`Self::await_database`], except for a ROLLBACK. That names nothing, and must also succeed on a node that is
+    /// cut off.
+    pub(super) async fn await_database_unless(&mut self, is_rollback: impl FnOnce(&Self) -> bool) -> SqlResult<()> {
         let database = self.backend.database.id;
-        if self.catalog.is_ready(database) {
+        if self.catalog.is_ready(database) || is_rollback(self) {
             return Ok(());
         }
 
         let outcome = self.catalog.load(database).await.map(drop);
         self.abort_on_error(outcome)
+    }
+
+    /// Returns whether a message's text is one ROLLBACK.
+    pub(super) fn is_rollback_text(&self, sql: &str) -> bool {
+        let [text] = syntax::split(sql)[..] else { return false };
+        let statement = parse_and_classify(text, &self.backend.database.name);
+        matches!(statement, Ok(ClassifiedStatement::Command(syntax::Command::Control(control))) if control.is_rollback())
+    }
+
+    fn is_prepared_rollback(&self, name: &str) -> bool {
+        let prepared = self.prepared_statements.get(name);
+        prepared
+            .is_some_and(|prepared| matches!(&prepared.plan.kind, PlanKind::Control(control) if control.is_rollback()))
     }
 
     /// Aborts the open transaction after an error, such as a protocol error, was sent to the client. `is_extended`
@@ -89,7 +109,7 @@ impl Session {
 
     /// Handles Describe of a prepared statement: returns its parameter types and result columns.
     pub async fn describe_statement(&mut self, name: &str) -> SqlResult<StatementDescription> {
-        self.await_database().await?;
+        self.await_database_unless(|session| session.is_prepared_rollback(name)).await?;
         let prepared = self.preparer().lookup_and_revalidate(name);
         let description = prepared.map(|prepared| StatementDescription {
             param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
@@ -109,7 +129,7 @@ impl Session {
         params: Vec<Option<Bytes>>,
         result_formats: &[Format],
     ) -> SqlResult<()> {
-        self.await_database().await?;
+        self.await_database_unless(|session| session.is_prepared_rollback(statement)).await?;
         let bound = self.new_portal(statement, param_formats, params, result_formats);
         let savepoints = self.transaction.savepoint_count();
         let outcome = bound.and_then(|bound| self.portals.bind(portal, Portal { savepoints, ..bound }));

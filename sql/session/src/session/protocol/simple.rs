@@ -74,7 +74,7 @@ impl Session {
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
         let sql = &*self.accept_text(sql)?;
         self.begin_statement(sql)?;
-        self.await_database().await?;
+        self.await_database_unless(|session| session.is_rollback_text(sql)).await?;
         // As in PostgreSQL, a Query message closes the unnamed portal.
         self.portals.remove("");
 
