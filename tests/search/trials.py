@@ -26,7 +26,7 @@ FAULTS = (
     ("large-writes --seconds 45 --restores 1 --seed {seed}", 150),
     ("outbox --runs 2", 60),
     ("point-in-time --seconds 40 --restores 3 --seed {seed}", 110),
-    ("reports --seconds 45 --seed {seed}", 100),
+    ("reports --seconds 60 --seed {seed}", 130),
     ("standby --rounds 2 --seed {seed}", 70),
     ("subscription --changes 20000 --rounds 3", 80),
 )
