@@ -75,8 +75,10 @@ fn function_volatility(function: u32) -> Volatility {
 fn node_volatility(expr: &Expr) -> Volatility {
     match &expr.kind {
         // A lowered cast from text is as volatile as the input function of its type.
-        ExprKind::Func(call) if call.oid == overrides::NUMBER_INPUT => catalog::type_of(expr.ty)
-            .map_or(Volatility::Stable, |to| function_volatility(to.functions.input).min(Volatility::Stable)),
+        ExprKind::Func(call) if overrides::original_oid(call.oid) == overrides::NUMBER_INPUT => {
+            catalog::type_of(expr.ty)
+                .map_or(Volatility::Stable, |to| function_volatility(to.functions.input).min(Volatility::Stable))
+        }
         ExprKind::Func(call) => function_volatility(call.oid),
         ExprKind::NullIf { equal: function, .. }
         | ExprKind::Distinct { equal: function, .. }
