@@ -58,6 +58,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("server/src/rpc/snapshots.rs", 1, "a snapshot"),
     ("server/src/rpc/streams.rs", 1, "a snapshot"),
     ("sql/columnar/src/step.rs", 1, "a query"),
+    ("sql/ddl/src/final_commit.rs", 1, "the publication of an index"),
     ("sql/gateway/src/advisory/mod.rs", 1, "a release of locks"),
     ("sql/gateway/src/cancel.rs", 1, "a statement's timer"),
     ("sql/gateway/src/garbage.rs", 1, "a deletion"),
