@@ -18,6 +18,7 @@
 //!   values                     text and binary forms, index keys
 //!   runtime  tree              the session as the kernels see it; the analysed tree with its properties
 //!   functions                  FlareDB's replacements for built-in functions, and the Host
+//!   native                     the native body of each function, and what a call may cost
 //!   compat  extensions         workarounds for rupg; CREATE EXTENSION
 //!   kernel  statement          what the kernels need to know about users' objects; analysed statements
 //!   catalog                    the catalog's rows and look-ups
@@ -48,6 +49,7 @@ pub mod hash;
 mod jsonb_index;
 pub mod kernel;
 mod lower;
+mod native;
 mod node;
 pub mod oids;
 pub mod parse;

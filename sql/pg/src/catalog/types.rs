@@ -50,7 +50,7 @@ pub(crate) fn format_with_typmod(oid: u32, type_mod: i32, session: &dyn Session)
     let ret = rupg_types::oid::TEXT;
     let call = rupg_func::Call { session, args, ret, variadic: false, want: None };
     let arguments = [Value::Oid(oid), Value::Int4(type_mod)];
-    let format_type = rupg_func::kernel(FORMAT_TYPE).filter(|_| oid < oids::FIRST_USER);
+    let format_type = crate::native::body(FORMAT_TYPE).kernel.filter(|_| oid < oids::FIRST_USER);
     match format_type.map(|format_type| format_type(&call, &arguments)) {
         Some(Ok(Value::Text(name))) => name,
         _ => shown(oid),

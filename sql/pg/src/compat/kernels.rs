@@ -1,13 +1,7 @@
 //! Built-in functions that need only a check before or after the rupg library's implementation to behave as in
 //! PostgreSQL 18. Unlike a replacement in `functions::overrides`, such a kernel keeps the function's oid and its speed.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        LazyLock,
-        atomic::{AtomicI64, Ordering},
-    },
-};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Kernel};
@@ -19,6 +13,7 @@ use crate::{
         self, forms, input_values,
         names::{self, NameResolver},
     },
+    native,
     parse::value_nesting,
 };
 
@@ -59,16 +54,7 @@ const NAME_INPUTS: [u32; 10] = [44, 2212, 2214, 2216, 2218, 2220, 3736, 3771, 40
 pub(crate) fn for_function(function: u32) -> Option<Kernel> {
     let own_kernel = KERNELS.iter().find(|(oid, _)| *oid == function);
     let name_input = || NAME_INPUTS.contains(&function).then_some(parse_name as Kernel);
-    own_kernel.map(|(_, kernel)| *kernel).or_else(name_input).or_else(|| rupg_func::kernel(function))
-}
-
-/// Calls the rupg library's implementation of one of [`KERNELS`].
-fn call_original(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    static ORIGINALS: LazyLock<BTreeMap<u32, Kernel>> =
-        LazyLock::new(|| KERNELS.iter().filter_map(|(oid, _)| Some((*oid, rupg_func::kernel(*oid)?))).collect());
-    ORIGINALS.get(&function).ok_or_else(|| Error::internal(format!("function {function} has no body")))?(
-        call, arguments,
-    )
+    own_kernel.map(|(_, kernel)| *kernel).or_else(name_input).or_else(|| native::body(function).kernel)
 }
 
 /// `numeric % 0` fails with 22012 even for an infinite dividend.
@@ -80,7 +66,7 @@ fn modulo<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
     {
         return Err(Error::new(SqlState::DIVISION_BY_ZERO, "division by zero"));
     }
-    call_original(OID, call, arguments)
+    call_builtin(OID, call, arguments)
 }
 
 /// `encode` and `decode` fail with 22023 for the encodings of PostgreSQL 19.
@@ -89,14 +75,13 @@ fn check_binary_encoding<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -
         Some(name) if !["hex", "base64", "escape"].iter().any(|known| name.eq_ignore_ascii_case(known)) => {
             Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized encoding: \"{name}\"")))
         }
-        _ => call_original(OID, call, arguments),
+        _ => call_builtin(OID, call, arguments),
     }
 }
 
-/// Calls the rupg library's implementation of any built-in function.
+/// Calls the native body of a built-in function, without the checks of [`KERNELS`].
 pub(crate) fn call_builtin(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let kernel = rupg_func::kernel(function);
-    kernel.ok_or_else(|| Error::internal(format!("function {function} has no body")))?(call, arguments)
+    native::body(function).call(call, arguments)
 }
 
 /// `uuidv7` rises strictly in the whole process. The rupg library keeps the last time for each thread, but the
@@ -106,7 +91,7 @@ fn uuidv7<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
     /// The time of the last value, in 4,096ths of a millisecond since 1970 (RFC 9562, 6.2, method 3).
     static LAST_TICKS: AtomicI64 = AtomicI64::new(0);
 
-    let Value::Uuid(mut uuid) = call_original(OID, call, arguments)? else { return Ok(Value::Null) };
+    let Value::Uuid(mut uuid) = call_builtin(OID, call, arguments)? else { return Ok(Value::Null) };
     let now = call.session.clock();
     let to_ticks = |micros: i64| (i128::from(micros) * 4096 / 1000) as i64;
 
@@ -133,7 +118,7 @@ fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Va
         value_nesting::check_jsonpath(text.as_bytes())?;
     }
     if !crate::oids::is_user_defined(type_oid) && names::kind_of(type_oid).is_none() {
-        return call_original(OID, call, arguments);
+        return call_builtin(OID, call, arguments);
     }
 
     let error = match forms::input(type_oid, text, type_mod, call.session) {
@@ -168,7 +153,7 @@ pub(crate) fn cast_from_text(call: &Call<'_>, arguments: &[Value]) -> Result<Val
 
 /// `enum_first`, `enum_last` and `enum_range` fail with 55P04 rather than return a label that is not committed.
 fn call_enum_function<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let labels = call_original(OID, call, arguments)?;
+    let labels = call_builtin(OID, call, arguments)?;
     input_values::check(call.ret, &labels).map(|()| labels)
 }
 

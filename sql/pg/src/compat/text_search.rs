@@ -82,9 +82,8 @@ pub(crate) fn is_separator(sign: char, rules: LetterRules) -> bool {
 /// characters as caseless letters. So the arguments are first lower-cased, and their non-ASCII punctuation is replaced
 /// with a separator character.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let kernel =
-        rupg_func::kernel(function).ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
-    call_with_folded_case(function, call, arguments, &|arguments| kernel(call, arguments))
+    let body = crate::native::body(function);
+    call_with_folded_case(function, call, arguments, &|arguments| body.call(call, arguments))
 }
 
 /// Like [`call`], with `body` as the implementation of the function.
@@ -130,7 +129,7 @@ pub(crate) fn call_with_folded_case(
 /// Runs the form of `ts_parse` with the oid `function`, and returns the type and the text of each token. Non-ASCII
 /// punctuation is replaced with a separator character for the rupg library's parser, and restored in the tokens.
 pub(crate) fn parse_tokens(function: u32, call: &Call<'_>, parser: &Value, text: &str) -> Result<Vec<(i32, String)>> {
-    let kernel = rupg_func::set_kernel(function).ok_or_else(|| Error::internal("ts_parse has no body"))?;
+    let kernel = crate::native::body(function).set_kernel.ok_or_else(|| Error::internal("ts_parse has no body"))?;
     let rules = LetterRules::of_session(call.session);
     let separates = |sign: char| is_separator(sign, rules);
     let folded = String::from_iter(text.chars().map(|sign| if separates(sign) { SEPARATOR } else { sign }));

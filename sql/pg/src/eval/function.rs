@@ -16,6 +16,7 @@ use crate::{
     catalog::{self, Volatility},
     functions::{collations, overrides},
     kernel,
+    native::{self, Cost},
     oids::{self, FIRST_USER},
     parse::parsed::not_yet,
     runtime::ValueStream,
@@ -57,6 +58,8 @@ pub(crate) struct Function {
     /// True if the last argument names a collation that makes no difference for ASCII texts.
     ignores_cases_for_ascii: bool,
     body: Implementation,
+    /// What a call of native code may cost.
+    cost: Cost,
     /// A template row with the types and names of the function's OUT parameters, if it has several.
     result_row: Option<Record>,
 }
@@ -75,6 +78,7 @@ struct NativeCode {
     set_kernel: Option<SetKernel>,
     fast_path: Option<FastPath>,
     is_replaced: bool,
+    cost: Cost,
 }
 
 impl NativeCode {
@@ -99,9 +103,10 @@ impl NativeCode {
                 fast_path::jsonb::TO_JSONB => Some(fast_path::jsonb::to_jsonb),
                 _ => container::ordering_kernel(row.oid).or_else(|| crate::compat::kernels::for_function(row.oid)),
             },
-            set_kernel: rupg_func::set_kernel(row.oid),
+            set_kernel: native::body(row.oid).set_kernel,
             fast_path: fast_path::for_builtin(row),
             is_replaced: overrides::is_replaced(row.oid),
+            cost: native::body(row.oid).cost,
         });
         if is_alias { NativeCode { fast_path: None, is_replaced: false, ..code } } else { code }
     }
@@ -131,6 +136,13 @@ impl Function {
             sql_body(&row, &types, runtime)?
         };
 
+        let cost = match &body {
+            _ if row.language == oids::C => native::cost_of(&row),
+            Implementation::Routine(_) if !code.is_replaced => Cost::Checked,
+            Implementation::Expression(_) | Implementation::Missing => Cost::Checked,
+            _ => code.cost,
+        };
+
         let of_collation = || Some(FastPath::Binary(collations::runtime::fast_path(function, *types.first()?)?));
         Ok(Function {
             result,
@@ -142,6 +154,7 @@ impl Function {
             is_variadic: false,
             ignores_cases_for_ascii: false,
             body,
+            cost,
             result_row: None,
         })
     }
@@ -249,8 +262,12 @@ impl Function {
 
     /// Calls a function that returns a single value.
     pub fn call(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
+        if self.skips(arguments) {
+            return Ok(Value::Null);
+        }
+        self.admit(arguments, runtime)?;
+
         match &self.body {
-            _ if self.skips(arguments) => Ok(Value::Null),
             _ if self.ignores_cases_for_ascii
                 && let Some(value) = self.call_with_ascii(arguments) =>
             {
@@ -282,7 +299,16 @@ impl Function {
                 Ok(value)
             }
             Implementation::Expression(body) => body.eval(&mut RowEnvironment::new(&[], arguments, runtime)),
-            _ => Ok(self.call_set(arguments, runtime)?.into_iter().next().unwrap_or(Value::Null)),
+            _ => Ok(self.run_set(arguments, runtime)?.into_iter().next().unwrap_or(Value::Null)),
+        }
+    }
+
+    /// Fails like [`Cost::admit`].
+    #[inline]
+    fn admit(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+        match self.cost {
+            Cost::Constant | Cost::Checked => Ok(()),
+            cost => cost.admit(&self.call_info(runtime), arguments),
         }
     }
 
@@ -310,8 +336,15 @@ impl Function {
     /// Calls a set-returning function, and returns one value per row. A row with several columns is returned as a
     /// record.
     pub fn call_set(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Vec<Value>> {
+        if self.skips(arguments) {
+            return Ok(Vec::new());
+        }
+        self.admit(arguments, runtime)?;
+        self.run_set(arguments, runtime)
+    }
+
+    fn run_set(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Vec<Value>> {
         let rows = match &self.body {
-            _ if self.skips(arguments) => return Ok(Vec::new()),
             Implementation::Kernel(_)
             | Implementation::Comparison(_)
             | Implementation::NameLookup(_)

@@ -13,8 +13,9 @@ use super::{Environment, LazyCompiledExpr, Scalar, function::Function};
 use crate::{
     functions::{
         column_definitions::{self, ResultColumn},
-        overrides, sizes,
+        overrides,
     },
+    native,
     runtime::ValueStream,
     tree::{Column, Expr, ExprKind},
 };
@@ -25,6 +26,8 @@ const SERIES_BATCH: usize = 64;
 /// The number of rows that a user-defined function in FROM computes at a time. The function's SET clauses and result
 /// casts are set up once per batch rather than once per row.
 const FUNCTION_BATCH: usize = 256;
+/// The oids of `generate_series`.
+const GENERATE_SERIES: [u32; 9] = [938, 939, 1066, 1067, 1068, 1069, 3259, 3260, 6274];
 /// The oids of `string_to_table`, without and with the null-string argument.
 const STRING_TO_TABLE: [u32; 2] = [6160, 6161];
 
@@ -197,7 +200,7 @@ impl ValueSource {
             }));
         }
 
-        if sizes::is_series(function.row.oid) && !function.skips(&arguments) {
+        if GENERATE_SERIES.contains(&function.row.oid) && !function.skips(&arguments) {
             let integer = |at: usize| arguments.get(at).map_or(Some(1), Value::as_i64);
             if let (next, Some(last), Some(step @ (..=-1 | 1..))) = (integer(0), integer(1), integer(2)) {
                 return Ok(ValueSource::Integers {
@@ -207,7 +210,7 @@ impl ValueSource {
                     is_int4: function.row.result == rupg_types::oid::INT4,
                 });
             }
-            if let Some(kernel) = rupg_func::set_kernel(function.row.oid) {
+            if let Some(kernel) = native::body(function.row.oid).set_kernel {
                 return Ok(ValueSource::Series { kernel, arguments: Some(arguments), batch: vec::IntoIter::default() });
             }
         }

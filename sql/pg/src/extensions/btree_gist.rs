@@ -28,7 +28,7 @@ fn distance(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
     let minus = builtin::operators_named("-").find(|row| row.left == *argument_type && row.right == *argument_type);
     let minus = minus
-        .and_then(|row| rupg_func::kernel(row.code))
+        .and_then(|row| crate::native::body(row.code).kernel)
         .ok_or_else(|| invalid_parameter_error("the type has no distance"))?;
 
     if rupg_func::compare(*argument_type, left, *argument_type, right)?.is_lt() {

@@ -115,10 +115,11 @@ fn call_builtin(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
         back_references::check(&arguments)?;
     }
 
-    match rupg_func::set_kernel(row.oid).filter(|_| row.retset) {
-        Some(rows) => Ok(make_array(rows(&call, &arguments)?.into_iter().flatten())),
-        None => rupg_func::kernel(row.oid).ok_or_else(missing)?(&call, &arguments),
+    let body = crate::native::body(row.oid);
+    if row.retset {
+        return Ok(make_array(body.call_set(&call, &arguments)?.into_iter().flatten()));
     }
+    body.call(&call, &arguments)
 }
 
 /// Calls a regular expression function case-insensitively, unless the argument at `flags_at` has the flag `c`.

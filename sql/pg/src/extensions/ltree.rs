@@ -138,7 +138,7 @@ fn compare(arguments: &[Value]) -> i32 {
 
 /// Combines the hashes of a path's labels. `function` names the built-in hash of a text, which gets the seed, if any.
 fn hash(call: &Call<'_>, arguments: &[Value], function: &str) -> Result<i64> {
-    let kernel = rupg_pgcatalog::builtin::procs_named(function).find_map(|row| rupg_func::kernel(row.oid));
+    let kernel = rupg_pgcatalog::builtin::procs_named(function).find_map(|row| crate::native::body(row.oid).kernel);
     let kernel = kernel.ok_or_else(|| Error::internal(format!("there is no function {function}")))?;
     let path = text_argument(arguments, 0);
     let seed = arguments.get(1);

@@ -43,7 +43,7 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     };
     let arguments = arguments.iter().map(widened).collect::<Result<Vec<_>>>()?;
 
-    let Value::Array(next) = rupg_func::kernel(function).ok_or_else(malformed_state_error)?(call, &arguments)? else {
+    let Value::Array(next) = crate::native::body(function).call(call, &arguments)? else {
         return Err(malformed_state_error());
     };
     Ok(Value::Array(Box::new(Array::one(next.values.into_iter().take(NUMBERS).collect()))))

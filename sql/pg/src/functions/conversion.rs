@@ -24,7 +24,7 @@ fn multibyte_encoding(name: &Value) -> Option<Encoding> {
 }
 
 fn call_builtin(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    rupg_func::kernel(function).ok_or_else(|| Error::internal("a conversion function has no body"))?(call, arguments)
+    crate::native::body(function).call(call, arguments)
 }
 
 fn validate_and_decode(bytes: &[u8], from: Encoding) -> Result<Vec<u8>> {

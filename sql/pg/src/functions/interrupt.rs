@@ -1,15 +1,37 @@
-//! Cancellation and memory checks for expressions that are evaluated without a session.
+//! Checks for a cancel, a timeout and a lack of memory, from anywhere inside of a function.
+//!
+//! The checks find the running statement by the thread, so code that has no [`Host`](crate::Host) can make them too.
+//! They are cheap: [`step`] and [`allocate`] only count, and ask the statement once enough has added up.
+//! A check may block until the statement gets CPU time or memory, so make none while you hold a lock.
 
-use std::cell::RefCell;
+use std::{
+    cell::{Cell, RefCell},
+    sync::OnceLock,
+};
 
 use rupg_common::Result;
+
+/// So many steps pass between two checks. A step takes 10 to 1,000 ns.
+const STEPS_PER_CHECK: usize = 1 << 14;
+/// An allocation counts as one step for so many of its bytes.
+const BYTES_PER_STEP: usize = 16;
 
 /// A callback that takes the number of bytes about to be allocated. It fails if the computation was cancelled or would
 /// exceed its memory limit.
 type InterruptCheck = Box<dyn FnMut(usize) -> Result<()>>;
 
+/// Makes the checks of the statement that the calling thread works for.
+static STATEMENT_CHECK: OnceLock<fn(usize) -> Result<()>> = OnceLock::new();
+
 thread_local! {
+    /// Takes the place of [`STATEMENT_CHECK`] inside of [`checked`].
     static CHECK: RefCell<Option<InterruptCheck>> = const { RefCell::new(None) };
+    static UNCHECKED_STEPS: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Installs the check of the running statement. Only the first call has an effect. Without one, nothing is interrupted.
+pub fn install(check: fn(usize) -> Result<()>) {
+    STATEMENT_CHECK.get_or_init(|| check);
 }
 
 /// A guard that holds the thread's previous callback for cancellation and memory checks, and reinstalls it when
@@ -29,8 +51,35 @@ pub fn checked<T>(check: impl FnMut(usize) -> Result<()> + 'static, compute: imp
     compute()
 }
 
-/// Fails if this thread's computation has been cancelled, or may not allocate `bytes` more bytes. Loops call it with 0
-/// to check only for cancellation.
+/// Counts `steps` turns of a loop. Fails with 57014 if the statement has been cancelled, and with 53200 if it has grown
+/// beyond its memory. That covers a loop that allocates a little in each turn.
+#[inline]
+pub fn step(steps: usize) -> Result<()> {
+    count(steps, 0)
+}
+
+/// Call it before allocating or copying `bytes` at once. Fails like [`step`], and if there is no room for them.
+#[inline]
+pub fn allocate(bytes: usize) -> Result<()> {
+    count(bytes / BYTES_PER_STEP, bytes)
+}
+
+#[inline]
+fn count(steps: usize, bytes: usize) -> Result<()> {
+    let steps = UNCHECKED_STEPS.get().saturating_add(steps);
+    if steps >= STEPS_PER_CHECK {
+        return check_allocation(bytes);
+    }
+    UNCHECKED_STEPS.set(steps);
+    Ok(())
+}
+
+/// Like [`allocate`], but always asks the statement.
+#[cold]
 pub(crate) fn check_allocation(bytes: usize) -> Result<()> {
-    CHECK.with_borrow_mut(|check| check.as_mut().map_or(Ok(()), |check| check(bytes)))
+    UNCHECKED_STEPS.set(0);
+    // No node has more, and the accounts compute with signed numbers.
+    let bytes = bytes.min(1 << 56);
+    let local = CHECK.with_borrow_mut(|check| check.as_mut().map(|check| check(bytes)));
+    local.unwrap_or_else(|| STATEMENT_CHECK.get().map_or(Ok(()), |check| check(bytes)))
 }

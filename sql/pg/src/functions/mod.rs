@@ -23,7 +23,6 @@ pub mod partition_tree;
 pub(crate) mod record_functions;
 pub(crate) mod record_image;
 pub mod row_locator;
-pub(crate) mod sizes;
 pub mod statistics;
 pub(crate) mod text_search;
 pub(crate) mod trigger_call;

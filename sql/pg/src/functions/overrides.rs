@@ -27,8 +27,9 @@ use crate::{
         collations::{self, CharacterRules},
         column_definitions, domains, information_schema,
         json_rows::{self, FORMS, Signature},
-        partition_hash as hash, partition_tree, record_functions, sizes,
+        partition_hash as hash, partition_tree, record_functions,
     },
+    native,
     node::{Expr, ExprKind, Func, FuncForm, SqlValue},
     oids::{FIRST_USER, OWN_FUNCTIONS},
     parse::{back_references, regex_locale, regex_pieces, value_nesting},
@@ -73,8 +74,6 @@ enum Implementation {
     XmlMapping,
     /// A function that converts JSON to rows.
     JsonRows(Signature),
-    /// Calls the rupg library after reserving memory for the estimated size of the result.
-    Sized(sizes::SizeEstimator),
 }
 
 /// The `pg_proc.oid` of `current_setting(text)` and of `current_setting(text, boolean)`.
@@ -200,10 +199,6 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     ),
 ];
 
-/// The factor by which a function's estimated result size is multiplied when memory is reserved for it. The rupg
-/// library may hold this many copies of the result at once.
-const COPIES: f64 = 3.0;
-
 /// The `pg_proc` oids of ILIKE and NOT ILIKE for `text` and `character`. The variants for `name` are not listed: that
 /// type has the collation "C", for which the rupg library's ASCII-only version is correct.
 const ILIKE: [u32; 4] = [1633, 1634, 1660, 1661];
@@ -236,7 +231,6 @@ fn replacement(function: u32) -> Option<Implementation> {
                 .find(|candidate| candidate.0 == function)
                 .map(|_| Implementation::SessionRecords)
         })
-        .or_else(|| sizes::estimator_for(function).map(Implementation::Sized))
         .or_else(|| {
             (regex_locale::takes_pattern(function) || regex_locale::takes_jsonpath(function))
                 .then_some(Implementation::Regex)
@@ -451,9 +445,6 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         let function = match &mut expr.kind {
             // FlareDB's version of `unnest` is needed only for an array of rows.
             ExprKind::Func(call) if call.oid == UNNEST && !crate::catalog::types::is_row_type(expr.ty) => return false,
-            // For a call written with VARIADIC, keep the rupg library's implementation. FlareDB's version cannot tell
-            // that the last argument is a VARIADIC array, and would misread it.
-            ExprKind::Func(call) if call.variadic && sizes::estimator_for(call.oid).is_some() => return false,
             ExprKind::Func(call) => &mut call.oid,
             ExprKind::Agg(call) => &mut call.oid,
             ExprKind::Window(call) => &mut call.oid,
@@ -546,13 +537,12 @@ pub(crate) fn call(
         back_references::check(arguments)?;
     }
 
-    let kernel = |arguments: &[Value]| {
-        rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
-    };
+    let body = native::body(oid);
+    let kernel = |arguments: &[Value]| body.call(call, arguments);
     let newer = || kernel(arguments);
     let library = |arguments: &[Value]| -> Result<Vec<Value>> {
-        match rupg_func::set_kernel(oid) {
-            Some(set) => Ok(set(call, arguments)?.into_iter().flatten().collect()),
+        match body.set_kernel {
+            Some(_) => Ok(body.call_set(call, arguments)?.into_iter().flatten().collect()),
             None => kernel(arguments).map(|value| vec![value]),
         }
     };
@@ -579,12 +569,6 @@ pub(crate) fn call(
         Some(Implementation::SessionRecords) => return record_functions::call(oid, arguments, around.host),
         Some(Implementation::JsonRows(form)) => return json_rows::populate_rows(form, call, arguments),
         Some(Implementation::Partial(run)) => run(arguments)?.map_or_else(newer, Ok)?,
-        Some(Implementation::Sized(estimate)) => {
-            let trial =
-                |arguments: &[Value]| -> Result<Value> { Ok(unchanged(arguments)?.pop().unwrap_or(Value::Null)) };
-            around.host.reserve((estimate(arguments, &trial).unwrap_or(0.0) * COPIES) as usize)?;
-            return unchanged(arguments);
-        }
         Some(Implementation::Caseless) => kernel(&lowercase_operands(arguments, cases)?)?,
         // `current_setting` may be evaluated without a session, for example in a column default or a CHECK. A custom
         // setting (one with a dot in its name) is then read from the `SessionSnapshot`.
@@ -625,7 +609,6 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
         | Implementation::TextSearch
         | Implementation::TextTokens
         | Implementation::MatchArray
-        | Implementation::Sized(_)
         | Implementation::Called(_)
         | Implementation::Regression
         | Implementation::JsonRows(_) => Err(Error::internal("a function that runs elsewhere")),
@@ -710,7 +693,7 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> R
         return Ok(Value::Null);
     };
 
-    let kernel = rupg_func::kernel(*function).ok_or_else(|| Error::internal("an operator has no body"))?;
+    let operator = native::body(*function);
     let mut result = Value::Bool(!any);
     for pattern in &patterns.values {
         let Some(pattern) = pattern.as_ref().filter(|_| !text.is_null()) else {
@@ -726,7 +709,7 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> R
             back_references::check(&pair)?;
         }
 
-        if kernel(call, &pair)? == Value::Bool(*any) {
+        if operator.call(call, &pair)? == Value::Bool(*any) {
             return Ok(Value::Bool(*any));
         }
     }

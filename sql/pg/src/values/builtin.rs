@@ -136,11 +136,11 @@ impl Step {
         match self {
             Step::Function(row, kernel, constants) => {
                 let call = Call { session: runtime, args: row.argtypes, ret: row.rettype, variadic: false, want: None };
-                if constants.is_empty() {
+                let run = |arguments: &[Value]| {
+                    crate::native::body(row.oid).cost.admit(&call, arguments)?;
                     kernel(&call, arguments)
-                } else {
-                    kernel(&call, &[arguments, constants].concat())
-                }
+                };
+                if constants.is_empty() { run(arguments) } else { run(&[arguments, constants].concat()) }
             }
             Step::Relabel(to) => Ok(match (&arguments[0], *to == oid::INT4) {
                 (Value::Int4(number), false) => Value::Oid(number.cast_unsigned()),

@@ -47,13 +47,15 @@ impl Operator {
 
     fn apply(self, operands: &[Value; 2], result_type: u32) -> Result<Value> {
         thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
-        let kernel =
-            rupg_func::kernel(self.row.code).ok_or_else(|| not_yet(&format!("operator {}", self.signature_text())))?;
+        let body = crate::native::body(self.row.code);
+        if body.kernel.is_none() {
+            return Err(not_yet(&format!("operator {}", self.signature_text())));
+        }
         DEFAULT_SNAPSHOT.with(|session_snapshot| {
             let session = &Runtime::for_type_io(session_snapshot, self.operand_type);
             let args = &[self.operand_type; 2];
             let call = Call { session, args, ret: result_type, variadic: false, want: None };
-            kernel(&call, operands)
+            body.call(&call, operands)
         })
     }
 

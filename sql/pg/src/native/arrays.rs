@@ -1,0 +1,5 @@
+//! Arrays, rows, ranges and multiranges.
+
+use super::Entry;
+
+pub(super) const ENTRIES: &[Entry] = &[];

@@ -1,0 +1,5 @@
+//! PostgreSQL's geometric types.
+
+use super::Entry;
+
+pub(super) const ENTRIES: &[Entry] = &[];

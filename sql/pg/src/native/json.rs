@@ -1,0 +1,5 @@
+//! `json`, `jsonb` and `jsonpath`.
+
+use super::Entry;
+
+pub(super) const ENTRIES: &[Entry] = &[];

@@ -1,0 +1,5 @@
+//! Numbers, dates and times.
+
+use super::Entry;
+
+pub(super) const ENTRIES: &[Entry] = &[];

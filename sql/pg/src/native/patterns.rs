@@ -1,0 +1,5 @@
+//! Regular expressions, LIKE and SIMILAR TO.
+
+use super::Entry;
+
+pub(super) const ENTRIES: &[Entry] = &[];

@@ -1,0 +1,5 @@
+//! The extension `postgis`.
+
+use super::Entry;
+
+pub(super) const ENTRIES: &[Entry] = &[];

@@ -1,0 +1,5 @@
+//! Texts, binary strings and bit strings.
+
+use super::Entry;
+
+pub(super) const ENTRIES: &[Entry] = &[];

@@ -1,0 +1,5 @@
+//! Text search.
+
+use super::Entry;
+
+pub(super) const ENTRIES: &[Entry] = &[];

@@ -1,0 +1,5 @@
+//! XML.
+
+use super::Entry;
+
+pub(super) const ENTRIES: &[Entry] = &[];
