@@ -19,7 +19,10 @@ use futures::{
 };
 use kv::{WriteQuota, resource_group::SessionAccount};
 use proto::wire::AdmissionWait;
-use table::{memory::SessionMemory, spill::SessionQuota};
+use table::{
+    memory::{MemoryCharge, SessionMemory},
+    spill::SessionQuota,
+};
 
 use super::{
     group::ResourceGroup,
@@ -79,6 +82,11 @@ impl SessionResources {
 
     pub(crate) fn memory(&self) -> &Arc<SessionMemory> {
         &self.memory
+    }
+
+    /// Returns an empty charge of the session's resource group.
+    pub fn memory_charge(&self) -> MemoryCharge {
+        self.memory.charge()
     }
 
     /// Returns the limits on the session's operators and temporary files.

@@ -6,7 +6,7 @@
 use std::{
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -14,6 +14,8 @@ use std::{
 use catalog::error::{SqlError, SqlState};
 use kv::resource_group::DEFAULT_WEIGHT;
 use parking_lot::Mutex;
+
+use super::MemoryCharge;
 
 /// How long a demand that a group give up memory is valid. A statement that waits for the memory repeats it.
 const EVICTION_VALID_FOR: Duration = Duration::from_millis(200);
@@ -28,6 +30,7 @@ pub struct GroupMemory {
     limit: AtomicU64,
     weight: AtomicU32,
     transaction_bytes: AtomicU64,
+    charged_bytes: AtomicUsize,
     operator_bytes: AtomicU64,
     file_bytes: AtomicU64,
     refusals: AtomicU64,
@@ -44,6 +47,7 @@ impl GroupMemory {
             limit: AtomicU64::new(u64::MAX),
             weight: AtomicU32::new(DEFAULT_WEIGHT),
             transaction_bytes: AtomicU64::new(0),
+            charged_bytes: AtomicUsize::new(0),
             operator_bytes: AtomicU64::new(0),
             file_bytes: AtomicU64::new(0),
             refusals: AtomicU64::new(0),
@@ -70,9 +74,27 @@ impl GroupMemory {
         Some(self.limit.load(Relaxed)).filter(|limit| *limit != u64::MAX)
     }
 
-    /// Returns the memory of the group's large transactions and operators.
+    /// Returns the memory of the group's large transactions, operators and charges.
     pub fn used_bytes(&self) -> u64 {
-        self.transaction_bytes.load(Relaxed) + self.operator_bytes.load(Relaxed)
+        self.transaction_bytes.load(Relaxed) + self.operator_bytes.load(Relaxed) + self.charged_bytes() as u64
+    }
+
+    /// Returns the sum of the group's [`super::MemoryCharge`]s.
+    pub fn charged_bytes(&self) -> usize {
+        self.charged_bytes.load(Relaxed)
+    }
+
+    /// Records that one charge now has `after` bytes instead of `before`.
+    pub(super) fn resize_charge(&self, before: usize, after: usize) {
+        self.charged_bytes.fetch_add(after.wrapping_sub(before), Relaxed);
+    }
+
+    /// Returns whether the group's limit allows the charges that it has. The last eighth is for small ones. Statements
+    /// do not count against those, because they end.
+    pub(super) fn holds_charges(&self, is_small: bool) -> bool {
+        let limit = self.limit.load(Relaxed);
+        let charged_bytes = self.charged_bytes() as u64;
+        if is_small { charged_bytes <= limit } else { charged_bytes <= limit / 8 * 7 && self.used_bytes() <= limit }
     }
 
     /// Returns the size of the group's open temporary files.
@@ -116,6 +138,11 @@ impl GroupMemory {
         self.refuse(format!(
             "The statements of this database or role would exceed flaredb.memory_limit ({limit_kb}kB)."
         ))
+    }
+
+    /// Counts a refusal at the group's share of the node's charges, and returns its error (53200).
+    pub(super) fn refuse_at_share(&self) -> SqlError {
+        self.refuse("This database or role would exceed its share of the node's memory.".to_owned())
     }
 
     fn refuse(&self, detail: String) -> SqlError {
@@ -170,6 +197,11 @@ impl SessionMemory {
     /// Creates the record of a new session of `group`.
     pub fn new(group: Arc<GroupMemory>) -> Arc<Self> {
         Arc::new(SessionMemory { group, net_bytes: AtomicI64::new(0) })
+    }
+
+    /// Returns an empty charge of the session's group.
+    pub fn charge(&self) -> MemoryCharge {
+        MemoryCharge::of_group(Arc::clone(&self.group))
     }
 
     pub(crate) fn net_bytes(&self) -> i64 {

@@ -11,6 +11,7 @@
 //! The accounts of large transactions add up for each resource group ([`GroupMemory`]), which may have a limit of its
 //! own. At the process's limit, the group that is furthest above its share must give way.
 
+mod charge;
 mod group;
 mod queue;
 
@@ -26,6 +27,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 use parking_lot::Mutex;
 
+pub use charge::{MemoryCharge, charged_bytes};
 pub use group::{GroupMemory, SessionMemory};
 pub use queue::MemoryPressure;
 use queue::MemoryQueue;
@@ -55,6 +57,10 @@ thread_local! {
 
 /// Measures the memory use of the process.
 pub trait Meter: Send + Sync {
+    /// Returns the process's limit, in bytes.
+    fn limit_bytes(&self) -> usize {
+        usize::MAX
+    }
     /// Bytes that this thread has allocated, less those that it has freed.
     fn thread_bytes(&self) -> i64;
     /// Whether `more` bytes would take the process beyond its limit, even after the caches have given their memory back.
