@@ -68,7 +68,7 @@ impl Interpreter {
                 let columns =
                     arguments.iter().zip(forms).map(|(column, form)| values_of(&column.slice(start, length), *form));
                 let columns = columns.collect::<SqlResult<_>>()?;
-                Ok(memory::bounded(None, || self.evaluate(columns, length))?)
+                Ok(memory::bounded(|| false, || self.evaluate(columns, length))?)
             });
             column_of(chunks, result)
         };

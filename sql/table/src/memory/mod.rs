@@ -19,7 +19,7 @@ use std::{
     cell::Cell,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -143,8 +143,8 @@ impl ThreadUsage {
 }
 
 /// Runs `compute` on this thread, and checks for memory and cancellation wherever the crate `pg` checks for interrupts.
-/// Fails with 53200 if the process would exceed its memory limit, and with 57014 once `stopped` is set.
-pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
+/// Fails with 53200 if the process would exceed its memory limit, and with 57014 once `is_stopped` holds.
+pub fn bounded<T>(is_stopped: impl Fn() -> bool + 'static, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
     let account = Account::default();
     let mut usage = ThreadUsage::now();
     let check = move |more: usize| {
@@ -153,8 +153,7 @@ pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg
         account.add(grown);
 
         let more = more.saturating_add(if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH });
-        let is_stopped = stopped.as_ref().is_some_and(|stopped| stopped.load(Relaxed));
-        let result = if is_stopped { Err(SqlError::canceled()) } else { account.check(more) };
+        let result = if is_stopped() { Err(SqlError::canceled()) } else { account.check(more) };
         result.map_err(catalog::error::outside)
     };
     pg::interrupt::checked(check, compute)
