@@ -19,6 +19,7 @@ DIFFS = (
 # The short form of each fault test, and its usual seconds.
 FAULTS = (
     ("chaos --seconds 60 --rate 20 --long 0 --seed {seed}", 120),
+    ("bounds --seconds 90 --seed {seed}", 110),
     ("branches --seconds 30 --rounds 1 --seed {seed}", 80),
     ("churn --minutes 1", 80),
     ("copies --runs 2 --seed {seed}", 80),
