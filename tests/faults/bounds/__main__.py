@@ -6,8 +6,8 @@ The functions are those of `pg_proc` with all extensions installed, and the inpu
 follow from their types, so a new function is covered without being named. A function's first four calls have arguments
 of one shape each, and the others mix them. `--only` searches signatures, and `--seconds` ends the run early.
 
-Each call has a `statement_timeout` of 0.2 s. It may fail, but not with an internal error. It must not end the node, take
-it beyond 1.25 times its memory, or use more than a second of CPU after its timeout.
+Each call has a `statement_timeout` of 0.2 s. It may fail, but not with an internal error. It must not end the node,
+take it beyond 1.25 times its memory, or use more than a second of CPU after its timeout.
 """
 
 import argparse
