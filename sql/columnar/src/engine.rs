@@ -21,6 +21,7 @@ use crate::{
     export,
     failure::from_datafusion,
     optimizer::OptimizedPlan,
+    poll_queue::PollQueue,
     run::PlanRun,
     step::StepRunner,
 };
@@ -40,15 +41,29 @@ pub struct Limits {
 #[derive(Clone, Debug)]
 pub struct Engine {
     workers: Arc<Workers>,
-    foreground: Handle,
-    background: Option<Handle>,
+    foreground: Threads,
+    background: Option<Threads>,
+}
+
+/// A runtime on which queries run, and the queue of the long ones.
+#[derive(Clone, Debug)]
+pub(crate) struct Threads {
+    pub runtime: Handle,
+    pub queue: Arc<PollQueue>,
+}
+
+impl Threads {
+    fn new(runtime: Handle) -> Self {
+        Threads { queue: PollQueue::new(runtime.metrics().num_workers()), runtime }
+    }
 }
 
 impl Engine {
     /// Creates an engine. Panics outside a tokio runtime, unless `foreground` is set.
     pub fn new(Limits { foreground, background }: Limits) -> Self {
-        crate::type_scope::inherit_in_tasks();
-        Engine { workers: Workers::new(), foreground: foreground.unwrap_or_else(Handle::current), background }
+        crate::task_scope::inherit_in_tasks();
+        let foreground = Threads::new(foreground.unwrap_or_else(Handle::current));
+        Engine { workers: Workers::new(), foreground, background: background.map(Threads::new) }
     }
 
     /// Lets the engine use the other nodes of `cluster`, and work for them. Until then, all plans run on this node.
@@ -75,10 +90,10 @@ impl Engine {
 
     /// Returns the runtime on which to serve a request to [`Engine::worker`] that has these headers.
     pub fn runtime_for(&self, headers: &http::HeaderMap) -> &Handle {
-        self.runtime(headers.contains_key(crate::distributed::YIELDS_HEADER))
+        &self.threads(headers.contains_key(crate::distributed::YIELDS_HEADER)).runtime
     }
 
-    fn runtime(&self, yields: bool) -> &Handle {
+    fn threads(&self, yields: bool) -> &Threads {
         self.background.as_ref().filter(|_| yields).unwrap_or(&self.foreground)
     }
 }
@@ -139,7 +154,7 @@ impl BlockPlan {
 
         input.yields = input.yields && logical.scans_much();
         let result_types = if input.export.is_some() { export::result_types() } else { column_types.clone() };
-        let threads = self.engine.runtime(input.yields).clone();
+        let threads = self.engine.threads(input.yields).clone();
         let workers = Arc::clone(&self.engine.workers);
         let runner = StepRunner::new(input, column_types, threads, workers).map_err(from_datafusion)?;
         Ok(Box::new(PlanRun::new(logical, runner, result_types)))

@@ -124,7 +124,7 @@ impl ExecutionPlan for JoinRunner {
             }
         };
 
-        let batches = QueryLease::scope(&task, batches).map(move |batch| check().and(batch));
+        let batches = batches.map(move |batch| check().and(batch));
         Ok(Box::pin(cooperative(RecordBatchStreamAdapter::new(self.schema(), batches))))
     }
 }

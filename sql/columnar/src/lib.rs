@@ -30,6 +30,7 @@ mod kernel;
 mod memory_pool;
 mod optimizer;
 mod physical;
+mod poll_queue;
 mod probe_slicer;
 mod query_lease;
 mod run;
@@ -38,7 +39,7 @@ mod spill_files;
 mod state;
 mod step;
 mod subplan;
-mod type_scope;
+mod task_scope;
 
 pub use distributed::{Admission, Cluster, ExchangeChannel, share_of_request};
 pub use engine::{Engine, Limits};

@@ -1,4 +1,4 @@
-//! Ends the tasks of a distributed query that its gateway has given up.
+//! Ends the tasks of a query that its gateway has given up.
 
 use std::sync::{Arc, Weak};
 
@@ -6,42 +6,53 @@ use datafusion::{
     common::{Result, exec_datafusion_err},
     execution::TaskContext,
 };
-use futures::{Stream, StreamExt, stream};
+use futures::{FutureExt, future::BoxFuture};
 
 tokio::task_local! {
-    /// The lease of the stream that is being polled. DataFusion does not pass the task's context to functions.
-    static CURRENT_LEASE: Option<Arc<QueryLease>>;
+    /// The lease of the running task. DataFusion does not pass the task's context to functions.
+    static CURRENT: Arc<QueryLease>;
 }
 
-/// Tells a task whether its gateway still wants it. The library's cache may keep the plan of a cancelled task for minutes,
-/// and with it the operators that run in the background.
+/// Tells a task whether its gateway still wants it. Aborting a task does not end the poll that it is in. And on a worker,
+/// the library's cache may keep the plan of a cancelled task for minutes, with the operators that run in the background.
+#[derive(Debug)]
 pub struct QueryLease(
-    /// The query's admission on this node, which the gateway's calls hold.
+    /// What lives as long as the query: its run on the gateway, or its admission on a worker, which the gateway's calls hold.
     pub Weak<dyn Send + Sync>,
 );
 
 impl QueryLease {
+    /// Returns whether the gateway has given up the query.
+    pub fn has_ended(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+
+    /// Fails if the query has ended.
+    pub fn check(&self) -> Result<()> {
+        if self.has_ended() { Err(exec_datafusion_err!("the query has ended")) } else { Ok(()) }
+    }
+
     /// Returns a function that fails once the query of `task` has ended. It never fails outside of a worker's task.
     pub fn checker(task: &TaskContext) -> impl Fn() -> Result<()> + Send + use<> {
         let lease = task.session_config().get_extension::<QueryLease>();
-        move || check(&lease)
+        move || lease.as_ref().map_or(Ok(()), |lease| lease.check())
     }
 
-    /// Returns `input`, during whose polls [`QueryLease::check_current`] refers to the query of `task`.
-    pub fn scope<S: Stream + Unpin>(task: &TaskContext, mut input: S) -> impl Stream<Item = S::Item> + use<S> {
-        let lease = task.session_config().get_extension::<QueryLease>();
-        stream::poll_fn(move |waker| CURRENT_LEASE.sync_scope(lease.clone(), || input.poll_next_unpin(waker)))
+    /// Calls `work`, for which and for whose tasks this is the [current](QueryLease::current) lease.
+    pub fn enter<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(Arc::clone(self), work)
     }
 
-    /// Fails if the caller runs in the [scope](QueryLease::scope) of a query that has ended.
-    pub fn check_current() -> Result<()> {
-        CURRENT_LEASE.try_with(check).unwrap_or(Ok(()))
+    /// Returns the lease of the query for which the caller works.
+    pub fn current() -> Option<Arc<QueryLease>> {
+        CURRENT.try_with(Arc::clone).ok()
     }
-}
 
-fn check(lease: &Option<Arc<QueryLease>>) -> Result<()> {
-    if lease.as_ref().is_some_and(|lease| lease.0.strong_count() == 0) {
-        return Err(exec_datafusion_err!("the query has ended"));
+    /// Gives a task that is about to be spawned the lease of the calling task.
+    pub fn inherit<T: 'static>(task: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
+        match QueryLease::current() {
+            Some(lease) => CURRENT.scope(lease, task).boxed(),
+            None => task,
+        }
     }
-    Ok(())
 }

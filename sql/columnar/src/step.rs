@@ -28,11 +28,14 @@ use tokio::runtime::Handle;
 
 use crate::{
     distributed::{self, Coordinator, Workers},
+    engine::Threads,
     estimate,
     export::ParquetExport,
     memory_pool::task_context,
     optimizer::{self, join_mode},
     physical,
+    poll_queue::QueryShare,
+    query_lease::QueryLease,
     state::{STATES, TARGET_PARTITIONS},
     subplan::Step,
 };
@@ -61,6 +64,9 @@ pub struct StepRunner {
     /// The types of the block's columns.
     column_types: Vec<ColumnType>,
     threads: Handle,
+    share: Arc<QueryShare>,
+    /// Its tasks have a [`QueryLease`] on this, which ends with the run.
+    lifetime: Arc<()>,
     task: Arc<TaskContext>,
     workers: Arc<Workers>,
     /// Whether a step has been planned for several nodes.
@@ -77,7 +83,7 @@ impl StepRunner {
     pub fn new(
         input: ColumnarInput,
         column_types: Vec<ColumnType>,
-        threads: Handle,
+        threads: Threads,
         workers: Arc<Workers>,
     ) -> Result<Self> {
         Ok(StepRunner {
@@ -85,7 +91,9 @@ impl StepRunner {
             broadcast_bytes: input.space.limit() / BROADCAST_DIVISOR,
             input,
             column_types,
-            threads,
+            threads: threads.runtime,
+            share: QueryShare::new(threads.queue),
+            lifetime: Arc::new(()),
             workers,
             has_distributed: AtomicBool::new(false),
             has_broadcast: AtomicBool::new(false),
@@ -191,6 +199,8 @@ impl StepRunner {
         }
 
         let threads = self.threads.clone();
+        let share = Arc::clone(&self.share);
+        let lease = Arc::new(QueryLease(Arc::<()>::downgrade(&self.lifetime)));
         let schema = plan.schema();
         let count = plan.output_partitioning().partition_count();
         let start = move |partition| {
@@ -206,7 +216,7 @@ impl StepRunner {
                 {}
                 Ok(())
             };
-            builder.spawn_on(forward, &threads);
+            lease.enter(|| share.enter(|| builder.spawn_on(forward, &threads)));
             std::future::ready(builder.build())
         };
         let batches = futures::stream::iter(0..count).map(start).buffered(TARGET_PARTITIONS).flatten();

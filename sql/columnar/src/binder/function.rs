@@ -109,8 +109,15 @@ pub fn placeholder(null: ScalarValue) -> Df {
     let result_field = Arc::new(Field::new("", null.data_type(), true));
     let argument_types = vec![form];
     let signature = Signature::any(1, Volatility::Immutable);
-    let function =
-        PgFunction { name, kernel: Kernel::Same, argument_types, result_type: form, result_field, signature };
+    let function = PgFunction {
+        name,
+        kernel: Kernel::Same,
+        argument_types,
+        result_type: form,
+        result_field,
+        signature,
+        lease: None,
+    };
     ScalarUDF::new_from_impl(function).call(vec![Df::Literal(null, None)])
 }
 
@@ -160,7 +167,7 @@ pub fn row_cost(expr: &Df) -> f64 {
     cost
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct PgFunction {
     pub name: String,
     pub kernel: Kernel,
@@ -168,6 +175,16 @@ pub(super) struct PgFunction {
     pub result_type: ColumnType,
     result_field: FieldRef,
     signature: Signature,
+    /// Set on a worker, whose tasks are spawned outside of their query's lease.
+    lease: Option<Arc<QueryLease>>,
+}
+
+/// Returns `function`, which from now on stops when `lease` ends.
+pub fn with_lease(function: Arc<ScalarUDF>, lease: Option<&Arc<QueryLease>>) -> Arc<ScalarUDF> {
+    match function.inner().downcast_ref::<PgFunction>() {
+        Some(own) => Arc::new(ScalarUDF::new_from_impl(PgFunction { lease: lease.cloned(), ..own.clone() })),
+        None => function,
+    }
 }
 
 impl PgFunction {
@@ -184,7 +201,15 @@ impl PgFunction {
         };
 
         let name = name.to_owned();
-        ScalarUDF::new_from_impl(PgFunction { name, kernel, argument_types, result_type, result_field, signature })
+        ScalarUDF::new_from_impl(PgFunction {
+            name,
+            kernel,
+            argument_types,
+            result_type,
+            result_field,
+            signature,
+            lease: None,
+        })
     }
 
     fn identity(&self) -> (&str, (&str, usize), &[ColumnType], ColumnType) {
@@ -226,9 +251,15 @@ impl ScalarUDFImpl for PgFunction {
         Ok(Arc::clone(&self.result_field))
     }
     fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let Some(lease) = self.lease.clone().or_else(QueryLease::current) else { return self.invoke(arguments) };
         // In a join's condition, a function may run for millions of left rows before the join takes its next right row.
-        QueryLease::check_current()?;
+        lease.check()?;
+        lease.enter(|| self.invoke(arguments))
+    }
+}
 
+impl PgFunction {
+    fn invoke(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let is_scalar = arguments.args.iter().all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
         let rows = if is_scalar { 1 } else { arguments.number_rows };
         let arrays =
@@ -240,9 +271,7 @@ impl ScalarUDFImpl for PgFunction {
         }
         Ok(ColumnarValue::Array(result))
     }
-}
 
-impl PgFunction {
     fn encode_keys(&self, column: ArrayRef) -> SqlResult<ArrayRef> {
         let mut keys = BinaryBuilder::with_capacity(column.len(), column.len() * 8);
         let mut key = Vec::new();

@@ -25,7 +25,7 @@ use super::{
     function::{self, Kernel},
     unsupported_error,
 };
-use crate::kernel::memo::MemoKey;
+use crate::{kernel::memo::MemoKey, query_lease::QueryLease};
 
 /// The maximum number of digits of an integer-valued field extracted from a date or timestamp.
 const FIELD_DIGITS: u8 = 10;
@@ -68,7 +68,11 @@ impl Interpreter {
                 let columns =
                     arguments.iter().zip(forms).map(|(column, form)| values_of(&column.slice(start, length), *form));
                 let columns = columns.collect::<SqlResult<_>>()?;
-                Ok(memory::bounded(|| false, || self.evaluate(columns, length))?)
+                // Without a lease this is the session's own thread, which folds a constant.
+                Ok(match QueryLease::current() {
+                    Some(lease) => memory::bounded(move || lease.has_ended(), || self.evaluate(columns, length))?,
+                    None => self.evaluate(columns, length)?,
+                })
             });
             column_of(chunks, result)
         };
@@ -88,6 +92,7 @@ impl Interpreter {
             for (register, column) in registers.iter_mut().zip(&mut columns) {
                 std::mem::swap(register, &mut column[at]);
             }
+            pg::interrupt::step(1)?;
             self.scalar.eval(&mut RowEnvironment::new(&registers, &[], &runtime))
         });
         values.collect()

@@ -30,6 +30,7 @@ use crate::{
     join_runner::JoinRunner,
     physical::PropertyBarrier,
     probe_slicer::ProbeSlicer,
+    query_lease::QueryLease,
     scan::{
         exec::{KeyPart, RegionScan, ScanShape, decode_spec},
         join_filter::JoinFilter,
@@ -114,7 +115,11 @@ struct ExportMessage {
 
 /// Encodes and decodes FlareDB's operators and functions. A decoded scan reads through the client.
 #[derive(Clone)]
-pub struct PlanCodec(pub kv::Client);
+pub struct PlanCodec {
+    pub client: kv::Client,
+    /// The lease of the query whose tasks a worker decodes.
+    pub lease: Option<Arc<QueryLease>>,
+}
 
 impl fmt::Debug for PlanCodec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -212,7 +217,7 @@ impl PlanCodec {
         let parts = parts.map(|(range, number)| KeyPart::new(range.into(), number)).collect();
         let scan = RegionScan::new(
             shape,
-            self.0.begin_at(Timestamp(message.read_ts)),
+            self.client.begin_at(Timestamp(message.read_ts)),
             parts,
             message.partitions as usize,
             None,
@@ -291,7 +296,8 @@ impl PhysicalExtensionCodec for PlanCodec {
     }
 
     fn try_decode_udf(&self, _name: &str, bytes: &[u8]) -> Result<Arc<ScalarUDF>> {
-        functions::decode_scalar(bytes).ok_or_else(malformed_error)
+        let function = functions::decode_scalar(bytes).ok_or_else(malformed_error)?;
+        Ok(crate::binder::with_lease(function, self.lease.as_ref()))
     }
 
     fn try_encode_udaf(&self, function: &AggregateUDF, bytes: &mut Vec<u8>) -> Result<()> {

@@ -299,7 +299,7 @@ fn check_portable(view: &ClusterView, plan: &Plan) -> Result<()> {
         }
         Ok(TreeNodeRecursion::Continue)
     })?;
-    PlanCodec(view.cluster.client.clone()).encode_plan(Arc::clone(plan)).map(drop)
+    PlanCodec { client: view.cluster.client.clone(), lease: None }.encode_plan(Arc::clone(plan)).map(drop)
 }
 
 /// Replaces the scans of `plan` by `replacements`, which has one entry for each, from left to right.
@@ -423,7 +423,7 @@ impl ChannelResolver for GatewayChannels {
         let channel = Channels(Arc::clone(&self.view)).get_worker_client_for_url(url).await?;
         Ok(Box::new(GatewayChannel {
             channel,
-            codec: PlanCodec(self.view.cluster.client.clone()),
+            codec: PlanCodec { client: self.view.cluster.client.clone(), lease: None },
             reader: self.reader.clone(),
         }))
     }

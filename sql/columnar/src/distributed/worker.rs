@@ -233,7 +233,10 @@ impl WorkerSessionBuilder for TaskSessions {
         let options = task.session_config().options();
         config.options_mut().execution = options.execution.clone();
         config.options_mut().optimizer = options.optimizer.clone();
-        config.set_distributed_user_codec(PlanCodec(view.cluster.client.clone()));
+        config.set_distributed_user_codec(PlanCodec {
+            client: view.cluster.client.clone(),
+            lease: Some(Arc::clone(&lease)),
+        });
         config.set_distributed_channel_resolver(Channels(Arc::clone(view)));
 
         let copy_header = |name| Some((HeaderName::from_static(name), query.headers.get(name)?.clone()));

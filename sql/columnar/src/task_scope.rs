@@ -1,11 +1,13 @@
-//! Lets the tasks that DataFusion spawns for a query see the user-defined types of the query's session, and charges
-//! its resource group for them.
+//! Lets the tasks that DataFusion spawns for a query inherit what belongs to it: the user-defined types of its session,
+//! its resource group, its lease and its share of the runtime.
 
 use std::any::Any;
 
 use catalog::user_types::TypeScope;
 use datafusion::common::runtime::{JoinSetTracer, set_join_set_tracer};
 use futures::{FutureExt, future::BoxFuture};
+
+use crate::{poll_queue::QueryShare, query_lease::QueryLease};
 
 type TaskOutput = Box<dyn Any + Send>;
 
@@ -14,7 +16,7 @@ struct InheritScope;
 
 impl JoinSetTracer for InheritScope {
     fn trace_future(&self, task: BoxFuture<'static, TaskOutput>) -> BoxFuture<'static, TaskOutput> {
-        let task = kv::resource_group::inherit(task);
+        let task = QueryShare::inherit(kv::resource_group::inherit(QueryLease::inherit(task)));
         match TypeScope::current() {
             Some(scope) => scope.run(task).boxed(),
             None => task,
