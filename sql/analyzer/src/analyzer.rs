@@ -239,8 +239,10 @@ impl<'a> Analyzer<'a> {
         };
         match &self.source.stored {
             None => input(self.session).inspect(|value| self.record_clock(ty, text, typmod, value)),
-            Some(sql) if sql.path().is_empty() => input(&FIXED),
-            Some(sql) => input(&SessionSnapshot { schemas: sql.schemas(), ..FIXED.clone() }),
+            Some(sql) if sql.path().is_empty() => pg::interrupt::shielded(|| input(&FIXED)),
+            Some(sql) => {
+                pg::interrupt::shielded(|| input(&SessionSnapshot { schemas: sql.schemas(), ..FIXED.clone() }))
+            }
         }
     }
 

@@ -125,9 +125,8 @@ impl StatementGuard {
         }))?
     }
 
-    /// Fails if the statement is interrupted, like [`StatementGuard::run`]. Called by synchronous code that is about to
-    /// allocate `more` bytes. Under load it blocks until admission control grants CPU time or memory.
-    pub fn check(&self, more: usize) -> SqlResult<()> {
+    /// Fails with 57014 after a cancel or at the timeout, and with 57P01 on termination. Never blocks.
+    pub(crate) fn check_interrupts(&self) -> SqlResult<()> {
         self.cancel.check()?;
         if thread::is_abandoned() {
             return Err(SqlError::terminated());
@@ -135,6 +134,13 @@ impl StatementGuard {
         if self.deadline.is_some_and(|deadline| self.clock.now() >= deadline) {
             return Err(statement_timeout_error());
         }
+        Ok(())
+    }
+
+    /// Fails if the statement is interrupted, like [`StatementGuard::run`]. Called by synchronous code that is about to
+    /// allocate `more` bytes. Under load it blocks until admission control grants CPU time or memory.
+    pub fn check(&self, more: usize) -> SqlResult<()> {
+        self.check_interrupts()?;
 
         if thread::is_slice_over() {
             let _wait = self.cancel.report_wait(AdmissionWait::Cpu);
@@ -205,6 +211,10 @@ impl CancelToken {
     /// Creates the token of a session whose transactions are charged to `memory`.
     pub(crate) fn with_account(memory: Account) -> Self {
         CancelToken(Arc::new(CancelState { memory, ..CancelState::default() }))
+    }
+    /// Returns whether both are tokens of one session.
+    pub(crate) fn is_same(&self, other: &CancelToken) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
     }
     /// Returns the memory account of the session's transaction.
     pub fn memory(&self) -> &Account {

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`Gateway`] | the leased catalog; writes and publishes its new versions, and answers other gateways |
 //! | [`backend`], [`cancel`] | the part of a session that other sessions see, and cancelling it |
+//! | [`running`] | the statement that a task runs, for the checks inside of functions |
 //! | [`table_locks`], [`advisory`] | table locks and advisory locks across the cluster |
 //! | [`liveness`] | whether the session that holds a lock, a slot or an origin is still alive |
 //! | [`prepared`] | prepared transactions |
@@ -36,6 +37,7 @@ pub mod past;
 pub mod placement;
 pub mod prepared;
 pub mod resources;
+pub mod running;
 mod seen_catalogs;
 pub mod sequence;
 pub mod split;
@@ -188,6 +190,8 @@ impl Gateway {
 
     /// Creates a gateway with a deliberately injected bug, to test that the simulator finds the bug.
     pub fn with_plant(config: GatewayConfig, plant: PlantedSlot) -> Arc<Self> {
+        running::install();
+
         let row_ids = RowIds::new(Arc::clone(&config.pd));
         let pools = Arc::new(Pools::new(config.client.clone()));
         let channels = Channels::new(config.clone());

@@ -108,7 +108,7 @@ pub fn read_bound(runtime: &Runtime<'_>, key: &PartitionKey, text: &str) -> Resu
             _ => return Err(Error::internal("a partition's bound has something else than constants")),
         };
         let (ty, typmod) = runtime.catalog().base_type(key.parts[at].expr.ty, key.parts[at].expr.typmod);
-        runtime.input(ty, &text, typmod)
+        pg::interrupt::shielded(|| runtime.input(ty, &text, typmod))
     };
     build(key, &*pg::binding::parse_partition_bound(text)?, constant)
 }

@@ -106,6 +106,7 @@ impl SessionThread {
         let (sender, output) = oneshot::channel();
         let future = kv::critical_path::measure(self.sequential_round_trips, future.boxed());
         let future = resource_group::scope(self.cpu_account.take().or_else(resource_group::current), future);
+        let future = crate::running::scope(future);
         let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
 
         async move {

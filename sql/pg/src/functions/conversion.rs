@@ -1,6 +1,6 @@
 //! `convert`, `convert_from`, `convert_to` and `length` for multibyte encodings. The rupg library has the other cases.
 
-use rupg_common::{Error, Result};
+use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::Value;
 

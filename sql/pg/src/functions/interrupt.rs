@@ -51,6 +51,12 @@ pub fn checked<T>(check: impl FnMut(usize) -> Result<()> + 'static, compute: imp
     compute()
 }
 
+/// Runs `compute`, which no check fails. For reading a stored definition: it was admitted once, and other sessions may
+/// get the result from a cache.
+pub fn shielded<T>(compute: impl FnOnce() -> Result<T>) -> Result<T> {
+    checked(|_| Ok(()), compute)
+}
+
 /// Counts `steps` turns of a loop. Fails with 57014 if the statement has been cancelled, and with 53200 if it has grown
 /// beyond its memory. That covers a loop that allocates a little in each turn.
 #[inline]

@@ -353,6 +353,7 @@ impl Session {
 
         // The statement has ended: reset its accounting, and show the new state in `pg_stat_activity`.
         thread::note_ready_for_query();
+        gateway::running::end();
         self.audit.rest();
         self.backend.cancel.memory().end_statement();
         self.backend.rests(state, self.gateway.now_us());
@@ -421,7 +422,7 @@ impl Session {
             // The cleanup has a time limit of its own, instead of the client's timeouts.
             self.backend.cancel.begin_closing();
             self.settings.parsed.lock_timeout = None;
-            self.statement_deadline = Some(self.gateway.config().clock.now() + TEMP_CLEANUP_TIMEOUT);
+            self.set_statement_deadline(Some(self.gateway.config().clock.now() + TEMP_CLEANUP_TIMEOUT));
             let single = true;
             if let Err(error) = self.drop_temp_objects(single).await {
                 tracing::warn!(%error, "temporary objects could not be dropped");

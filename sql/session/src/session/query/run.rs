@@ -93,10 +93,16 @@ impl Session {
         self.transaction.cumulative.begin_statement();
         self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
 
-        self.statement_deadline =
-            self.settings.parsed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
+        let timeout = self.settings.parsed.statement_timeout;
+        self.set_statement_deadline(timeout.map(|timeout| self.gateway.config().clock.now() + timeout));
         self.check_temporary_oids()?;
         self.backend.advisory.check()
+    }
+
+    /// Sets the time at which the running statement is interrupted, also inside of a function.
+    pub(crate) fn set_statement_deadline(&mut self, deadline: Option<kv::Instant>) {
+        self.statement_deadline = deadline;
+        gateway::running::begin(&self.backend.cancel, &self.gateway.config().clock, deadline);
     }
 
     /// Repeats a failed `check_schema_current` once the catalog lease is not in doubt, so that a step of the wall clock

@@ -106,9 +106,8 @@ impl Session {
 
             // Limit the speculative run's time, and restore the statement's own deadline afterwards.
             let run_deadline = self.gateway.config().clock.now() + kv::Speculation::MAX_RUN_TIME;
-            let deadline = self
-                .statement_deadline
-                .replace(self.statement_deadline.map_or(run_deadline, |deadline| deadline.min(run_deadline)));
+            let deadline = self.statement_deadline;
+            self.set_statement_deadline(Some(deadline.map_or(run_deadline, |deadline| deadline.min(run_deadline))));
             let result: SqlResult<_> = async {
                 // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has
                 // read.
@@ -121,7 +120,7 @@ impl Session {
                 Ok(running)
             }
             .await;
-            self.statement_deadline = deadline;
+            self.set_statement_deadline(deadline);
 
             // Any error may come from a stale row. The ordinary run meets a real one again.
             if let Some(running) = result.ok().filter(|running| !running.is_still_reading_tables()) {

@@ -58,7 +58,7 @@ impl Session {
 
             self.begin_statement(text)?;
             // As in PostgreSQL, `statement_timeout` applies only to SQL.
-            self.statement_deadline = None;
+            self.set_statement_deadline(None);
             self.transaction.message_us = None;
             self.log().log_replication_command(text);
 
