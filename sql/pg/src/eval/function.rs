@@ -137,7 +137,7 @@ impl Function {
         };
 
         let cost = match &body {
-            _ if row.language == oids::C => native::cost_of(&row),
+            _ if row.language == oids::C || overrides::is_override(row.oid) => native::cost_of(&row),
             Implementation::Routine(_) if !code.is_replaced => Cost::Checked,
             Implementation::Expression(_) | Implementation::Missing => Cost::Checked,
             _ => code.cost,

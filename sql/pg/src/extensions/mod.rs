@@ -346,6 +346,14 @@ pub(crate) fn immutable_kernel(function: u32) -> Option<rupg_func::Kernel> {
     body_of(&row.source).filter(|_| row.volatility == Volatility::Immutable && !row.returns_set)
 }
 
+/// Returns the symbols of all functions that extensions implement in this crate.
+#[cfg(test)]
+pub(crate) fn native_symbols() -> impl Iterator<Item = &'static str> {
+    let functions = ALL.iter().flat_map(|extension| extension.functions).chain(&base_type::runtime::FUNCTIONS);
+    let distances = ALL.iter().flat_map(|extension| extension.distances);
+    functions.map(|(symbol, _)| *symbol).chain(distances.map(|(symbol, _)| *symbol))
+}
+
 fn body_of(symbol: &str) -> Option<NativeFunction> {
     static BODIES: LazyLock<HashMap<&str, NativeFunction>> = LazyLock::new(|| {
         let of_extensions = ALL.iter().flat_map(|extension| extension.functions).copied();

@@ -106,8 +106,12 @@ fn listed(symbol: &str) -> Option<Body> {
 
 /// Returns the cost of a function with native code: a built-in one, or one of an extension.
 pub(crate) fn cost_of(function: &catalog::Function) -> Cost {
-    let symbol = if function.language == oids::SQL { &function.name } else { &function.source };
-    listed(symbol).map_or_else(|| Cost::of_signature(function), |body| body.cost)
+    listed(symbol_of(function)).map_or_else(|| Cost::of_signature(function), |body| body.cost)
+}
+
+/// Returns the word by which an [`Entry`] names the function.
+fn symbol_of(function: &catalog::Function) -> &str {
+    if function.language == oids::SQL { &function.name } else { &function.source }
 }
 
 /// Returns the body of the built-in function with this oid. It has no kernel if the function has no native code.
