@@ -162,6 +162,12 @@ impl CollectingAggregate {
         }
     }
 
+    /// Returns the result so far, and keeps the state.
+    pub fn result(&self, runtime: &Runtime<'_>) -> Result<Value> {
+        crate::interrupt::allocate(self.bytes)?;
+        self.clone().finish(runtime)
+    }
+
     pub fn finish(self, runtime: &Runtime<'_>) -> Result<Value> {
         let json = |text: String| if self.result_type == oid::JSONB { rupg_types::jsonb_in(&text) } else { Ok(text) };
         Ok(match self.items {
@@ -172,11 +178,7 @@ impl CollectingAggregate {
             Items::Bytes(bytes) => Value::Bytea(bytes),
             Items::Elements(elements) => Value::Array(Box::new(Array::one(elements))),
             Items::Arrays(stack) => Value::Array(Box::new(stack)),
-            Items::Ranges(ranges) if ranges.is_empty() => Value::Multirange(ranges),
-            Items::Ranges(ranges) => {
-                crate::kernel::register_type(self.result_type);
-                rupg_func::range_agg(self.result_type, ranges)?
-            }
+            Items::Ranges(ranges) => crate::native::arrays::multirange_of(self.result_type, ranges)?,
             Items::JsonArray { text, .. } => Value::Text(json(format!("[{text}]"))?),
             Items::JsonObject { text, .. } => Value::Text(json(format!("{{ {text} }}"))?),
         })

@@ -8,7 +8,11 @@ use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
 use rupg_common::Result;
 use rupg_types::Value;
 
-use crate::{Runtime, eval::SortOrder};
+use crate::{
+    Runtime,
+    eval::{SortOrder, copy_of},
+    interrupt,
+};
 
 #[derive(Clone, Copy, PartialEq)]
 enum OrderedSetKind {
@@ -77,6 +81,7 @@ impl OrderedSetState {
         };
         for fraction in fractions {
             let Value::Float8(fraction) = *fraction else { continue };
+            interrupt::step(4)?;
             rupg_func::check_percentile(fraction)?;
             let position = self.percentile_position(fraction);
             self.samples.extend([position.floor(), position.ceil()].map(|at| (at as u64, Value::Null)));
@@ -102,7 +107,7 @@ impl OrderedSetState {
         let counts = match self.method {
             OrderedSetKind::PercentileDisc | OrderedSetKind::PercentileCont => {
                 if let Some(sample) = self.samples.get_mut(&self.position) {
-                    *sample = first.clone();
+                    *sample = copy_of(first)?;
                 }
                 true
             }
@@ -168,8 +173,9 @@ impl OrderedSetState {
             _ => return Ok(()),
         };
 
+        interrupt::step(4)?;
         *value = match [position.floor(), position.ceil()].map(|at| self.samples.get(&(at as u64))) {
-            [Some(exact), _] if position.fract() == 0.0 => exact.clone(),
+            [Some(exact), _] if position.fract() == 0.0 => copy_of(exact)?,
             [Some(Value::Float8(low)), Some(Value::Float8(high))] => {
                 Value::Float8(low + position.fract() * (high - low))
             }

@@ -211,7 +211,7 @@ impl Accumulator {
             AggregateState::Interval { sum, is_average: true } => sum.average(runtime),
             AggregateState::Extreme(best, _) => Ok(best.clone()),
             AggregateState::MovingExtreme(extreme) => Ok(extreme.result()),
-            AggregateState::Collection(collection) => CollectingAggregate::clone(collection).finish(runtime),
+            AggregateState::Collection(collection) => collection.result(runtime),
             AggregateState::OrderedSet(set) => set.result(),
             AggregateState::Transition(transition) => transition.result(runtime),
         }

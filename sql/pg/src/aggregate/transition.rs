@@ -187,8 +187,11 @@ fn advance_state(function: &Function, state: &mut Value, arguments: &[Value], ru
         && dimension.lower == 1
         && dimension.len < i32::MAX - 1
     {
+        if array.values.len() == array.values.capacity() {
+            crate::interrupt::allocate(2 * size_of_val(&array.values[..]))?;
+        }
+        array.values.push(Some(crate::eval::copy_of(element)?).filter(|element| !element.is_null()));
         dimension.len += 1;
-        array.values.push(Some(element.clone()).filter(|element| !element.is_null()));
         return Ok(());
     }
 

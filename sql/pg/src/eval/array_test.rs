@@ -17,8 +17,9 @@ use super::{
     fast_path::{FastPath, compare},
     function::Function,
     node::{CompiledExpr, malformed_expr_error, with_evaluated_pair},
+    value_bytes,
 };
-use crate::{Runtime, tree::Expr};
+use crate::{Runtime, interrupt, native::arrays::sort_by, tree::Expr};
 
 /// The threshold for switching from linear to binary search. An array is sorted once it has more elements than this,
 /// and has been searched more often than this.
@@ -50,7 +51,9 @@ impl ScalarArrayOp {
     fn linear_search(&self, operand: &Value, array: &Value, runtime: &Runtime<'_>) -> Result<Option<bool>> {
         let Value::Array(array) = array else { return Ok(None) };
         let elements = array.values.iter().map(|element| element.as_ref().unwrap_or(&Value::Null));
-        three_valued_and_or(self.is_any, elements.map(|element| self.operator.test(operand, element, runtime)))
+        let steps = 1 + value_bytes(operand) / 16;
+        let test = |element| interrupt::step(steps).and_then(|()| self.operator.test(operand, element, runtime));
+        three_valued_and_or(self.is_any, elements.map(test))
     }
 
     fn search(&self, operand: &Value, shared: &SharedArray, runtime: &Runtime<'_>) -> Result<Option<bool>> {
@@ -62,11 +65,16 @@ impl ScalarArrayOp {
             && (shared.sorted_elements.get().is_some()
                 || shared.search_count.fetch_add(1, atomic::Ordering::Relaxed) >= LINEAR_SEARCH_LIMIT)
         {
-            let sorted = shared.sorted_elements.get_or_init(|| {
-                let mut elements = Vec::from_iter(array.values.iter().flatten().cloned());
-                elements.sort_unstable_by(order);
-                elements
-            });
+            let sorted = match shared.sorted_elements.get() {
+                Some(sorted) => sorted,
+                None => {
+                    interrupt::allocate(value_bytes(&shared.array))?;
+                    let mut elements = Vec::with_capacity(array.values.len());
+                    elements.extend(array.values.iter().flatten().cloned());
+                    sort_by(&mut elements, order)?;
+                    shared.sorted_elements.get_or_init(|| elements)
+                }
+            };
             let is_found = sorted.binary_search_by(|element| order(element, operand)).is_ok();
             return Ok((is_found || sorted.len() == array.values.len()).then_some(is_found == self.is_any));
         }

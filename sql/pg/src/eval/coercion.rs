@@ -72,6 +72,7 @@ impl Compiler<'_> {
         Ok(CompiledExpr::computation(move |scope| {
             let Value::Array(mut array) = array.value(scope)? else { return Ok(Value::Null) };
             for element in &mut array.values {
+                crate::interrupt::step(1)?;
                 let old = element.take().unwrap_or(Value::Null);
                 *element = as_element(scope.with_placeholder(old, |scope| cast.value(scope))?);
             }

@@ -7,10 +7,12 @@ use rupg_types::{Array, ArrayDim, MAXDIM, Record, Value};
 
 use super::{
     compiler::Compiler,
+    copy::copy_of,
     node::{CompiledExpr, eval_all, malformed_expr_error},
 };
 use crate::{
-    catalog, kernel,
+    catalog, interrupt, kernel,
+    native::arrays::ELEMENT_BYTES,
     oids::FIRST_USER,
     tree::{Expr, FieldStore},
 };
@@ -58,6 +60,10 @@ pub(crate) fn append_subarray(stack: &mut Array<Value>, value: Value) -> Result<
         None => stack.dims = [ArrayDim { len: 1, lower: 1 }].into_iter().chain(array.dims).collect(),
     }
 
+    let count = stack.values.len() + array.values.len();
+    if count > stack.values.capacity() {
+        interrupt::allocate(count.max(2 * stack.values.len()) * ELEMENT_BYTES)?;
+    }
     stack.values.extend(array.values);
     Ok(())
 }
@@ -109,7 +115,7 @@ impl Compiler<'_> {
         let row = self.compile(row)?;
         Ok(CompiledExpr::computation(move |scope| {
             row.inspect(scope, |row, _| match row {
-                Value::Record(row) if at < row.values.len() => Ok(row.values[at].clone()),
+                Value::Record(row) if at < row.values.len() => copy_of(&row.values[at]),
                 _ => Ok(Value::Null),
             })
         }))

@@ -9,8 +9,12 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Kernel};
 use rupg_types::{Array, Value, oid};
 
-use super::{incomparable, key_encoding::KeyEncoding};
-use crate::tree::{base_type, element_type as element, is_row_type};
+use super::{incomparable, key_encoding::KeyEncoding, value_bytes};
+use crate::{
+    interrupt,
+    native::arrays::sort_by,
+    tree::{base_type, element_type as element, is_row_type},
+};
 
 /// Returns true if the function compares rows or arrays that may contain `jsonb` values or nested rows. The rupg
 /// library compares those incorrectly, so the arguments must first be converted with `replace_with_sort_keys`.
@@ -34,6 +38,7 @@ fn may_hold_jsonb_or_row(type_oid: u32) -> bool {
 /// Replaces the `jsonb` values nested in `value` with `bytea` sort keys, which the rupg library can compare. Returns
 /// the value's type after the change: `bytea` for `jsonb`, `record` for any row type, and otherwise `type_oid`.
 pub(super) fn replace_with_sort_keys(type_oid: u32, value: &mut Value) -> Result<u32> {
+    interrupt::step(4)?;
     let base_oid = base_type(type_oid);
     match value {
         Value::Text(_) if base_oid == oid::JSONB => {
@@ -80,6 +85,7 @@ fn sort_key<'a>(encoding: KeyEncoding, values: impl IntoIterator<Item = &'a Valu
         if let Some((field_type, _)) = incomparable::incomparable_field(value) {
             return Err(incomparable::no_comparison(field_type));
         }
+        interrupt::allocate(64 + 2 * value_bytes(value))?;
         encoding.item(value, &mut key)?;
     }
     Ok(key)
@@ -104,6 +110,7 @@ fn array_sort(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let is_descending = options.first() == Some(&Value::Bool(true));
     let has_nulls_first = options.get(1).and_then(Value::as_bool).unwrap_or(is_descending);
     let encoding = KeyEncoding::of(element_type);
+    interrupt::allocate(count * size_of::<(bool, Vec<u8>, &[Value])>())?;
     let mut items = Vec::with_capacity(count);
     for item in array.values.chunks((array.values.len() / count).max(1)) {
         let is_null = array.dims.len() == 1 && item[0].is_none();
@@ -111,7 +118,12 @@ fn array_sort(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         items.push((is_null != has_nulls_first, key, item));
     }
 
-    items.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| if is_descending { b.1.cmp(&a.1) } else { a.1.cmp(&b.1) }));
-    let values = items.into_iter().flat_map(|(.., item)| item.iter().cloned()).collect();
+    sort_by(&mut items, |a, b| a.0.cmp(&b.0).then_with(|| if is_descending { b.1.cmp(&a.1) } else { a.1.cmp(&b.1) }))?;
+    interrupt::allocate(value_bytes(&arguments[0]))?;
+    let mut values = Vec::with_capacity(array.values.len());
+    for (.., item) in items {
+        interrupt::step(item.len())?;
+        values.extend_from_slice(item);
+    }
     Ok(Value::Array(Box::new(Array { dims: array.dims.clone(), values })))
 }

@@ -14,6 +14,7 @@ mod compiler;
 mod conditional;
 mod constructor;
 mod container;
+mod copy;
 mod domain;
 mod element;
 mod environment;
@@ -47,6 +48,7 @@ use rupg_types::Value;
 use compiler::Compiler;
 pub(crate) use constructor::append_subarray;
 pub use constructor::{array_of, record_of};
+pub use copy::copy_of;
 pub use domain::{check_domains, domain_violation};
 pub use element::{JsonbIndex, Operand, Registers, is_element_read};
 pub use environment::{ColumnId, Environment, Memo, RowEnvironment, SubplanId};
@@ -64,6 +66,7 @@ pub use serialization::{deserialize, serialize, value_bytes};
 pub use set_call::{SetCall, SetRows};
 pub use sort_order::SortOrder;
 pub(crate) use sort_order::compare_default;
+pub use subscript::assign_element;
 
 /// For a function result of at least this size, memory is reserved from the session, which may refuse it.
 pub const LARGE_VALUE_BYTES: usize = 1 << 20;

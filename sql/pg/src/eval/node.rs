@@ -6,6 +6,7 @@ use rupg_common::{Error, Result};
 use rupg_types::Value;
 
 use super::{
+    copy::copy_of,
     element::JsonbIndex,
     environment::{Environment, MemoKey, SubplanId},
 };
@@ -82,7 +83,7 @@ impl CompiledExpr {
             CompiledExpr::Predicate(test) => Ok(test(scope)?.map_or(Value::Null, Value::Bool)),
             CompiledExpr::Computation(compute) => compute(scope),
             CompiledExpr::Subplan(id) => scope.environment.subplan(*id),
-            _ => self.read(&None, scope).cloned(),
+            _ => copy_of(self.read(&None, scope)?),
         }
     }
 

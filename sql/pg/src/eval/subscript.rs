@@ -3,14 +3,17 @@
 //! `name`, `point`, `lseg`, `box` and `line` act as fixed-length arrays, which are 0-based and cannot be sliced.
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_types::{Array, ArrayDim, NAME_MAX_BYTES, Value, oid};
+use rupg_types::{Array, ArrayDim, MAX_ARRAY_SIZE, NAME_MAX_BYTES, Value, oid};
 
 use super::{
     compiler::Compiler,
     constructor::as_element,
+    copy::copy_of,
     node::{CompiledExpr, EvalScope, malformed_expr_error},
 };
 use crate::{
+    interrupt,
+    native::arrays::ELEMENT_BYTES,
     parse::parsed::not_yet,
     tree::{Expr, ExprKind, Subscript},
 };
@@ -42,16 +45,19 @@ impl Subscripts<i32> {
     fn fetch(&self, container: &Value) -> Result<Value> {
         match (container, &self.lower) {
             (Value::Null, _) => Ok(Value::Null),
-            (Value::Array(array), Some(lower)) => Ok(Value::Array(Box::new(slice(array, lower, &self.upper)))),
-            (Value::Array(array), None) => Ok(element(array, &self.upper).unwrap_or(Value::Null)),
+            (Value::Array(array), Some(lower)) => Ok(Value::Array(Box::new(slice(array, lower, &self.upper)?))),
+            (Value::Array(array), None) => element(array, &self.upper).map_or(Ok(Value::Null), copy_of),
             (_, Some(_)) => {
                 Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "slices of fixed-length arrays not implemented"))
             }
-            (fixed, None) => Ok(element(&fixed_length_to_array(fixed), &self.upper).unwrap_or(Value::Null)),
+            (fixed, None) => Ok(element(&fixed_length_to_array(fixed), &self.upper).cloned().unwrap_or(Value::Null)),
         }
     }
 
     fn assign(&self, array: Array<Value>, source: Value) -> Result<Value> {
+        let first_bounds = self.lower.iter().chain([&self.upper]).filter_map(|bounds| *bounds.first()?);
+        reserve_growth(&array, first_bounds)?;
+
         Ok(Value::Array(Box::new(match (&self.lower, source) {
             (Some(lower), Value::Array(source)) => array.set_slice(lower, &self.upper, *source)?,
             (Some(_), _) => array,
@@ -101,18 +107,52 @@ fn fixed_length_to_array(value: &Value) -> Array<Value> {
     Array::vector(elements.into_iter().map(Some).collect())
 }
 
-fn element(array: &Array<Value>, subscripts: &[Option<i32>]) -> Option<Value> {
+/// Checks that there is memory for a one-dimensional array to grow up to these subscripts. Returns false if it cannot
+/// grow so.
+fn reserve_growth(array: &Array<Value>, subscripts: impl Iterator<Item = i32>) -> Result<bool> {
+    let [dimension] = array.dims[..] else { return Ok(false) };
+    let mut first = i64::from(dimension.lower);
+    let mut end = first + i64::from(dimension.len);
+    for subscript in subscripts.map(i64::from) {
+        first = first.min(subscript);
+        end = end.max(subscript + 1);
+    }
+
+    let count = (end - first) as usize;
+    if count > MAX_ARRAY_SIZE || end > i32::MAX.into() {
+        return Ok(false);
+    }
+    if count > array.values.capacity() {
+        interrupt::allocate(count.max(2 * array.values.len()) * ELEMENT_BYTES)?;
+    }
+    Ok(true)
+}
+
+/// Assigns one element of an array in place, and extends a one-dimensional array as far as needed. If it fails, as
+/// `SET a[i] = x` does, the array is unchanged.
+pub fn assign_element(array: &mut Array<Value>, subscripts: &[i32], element: Option<Value>) -> Result<()> {
+    let is_sure = subscripts.len() == 1 && reserve_growth(array, subscripts.iter().copied())?;
+    if subscripts.first() < array.dims.first().map(|dimension| &dimension.lower) {
+        // All elements move.
+        interrupt::step(array.values.len() / 16)?;
+    }
+    let old = if is_sure { std::mem::replace(array, Array::empty()) } else { array.clone() };
+    *array = old.set_element(subscripts, element)?;
+    Ok(())
+}
+
+fn element<'a>(array: &'a Array<Value>, subscripts: &[Option<i32>]) -> Option<&'a Value> {
     let offset = array.dims.iter().zip(subscripts).try_fold(0, |offset, (dimension, subscript)| {
         let step = subscript.as_ref()?.checked_sub(dimension.lower).filter(|step| (0..dimension.len).contains(step))?;
         Some(offset * dimension.len as usize + step as usize)
     })?;
-    array.values.get(offset).filter(|_| subscripts.len() == array.dims.len())?.clone()
+    array.values.get(offset).filter(|_| subscripts.len() == array.dims.len())?.as_ref()
 }
 
 /// Returns the array slice `array[lower:upper]`. In the result, every dimension starts at subscript 1.
-fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> Array<Value> {
+fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> Result<Array<Value>> {
     if upper.len() > array.dims.len() {
-        return Array::empty();
+        return Ok(Array::empty());
     }
 
     let mut dims = Vec::new();
@@ -123,15 +163,20 @@ fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> 
         let steps =
             step(lower).map_or(0, |first| first.max(0))..step(upper).map_or(length, |last| length.min(last + 1));
         if steps.is_empty() {
-            return Array::empty();
+            return Ok(Array::empty());
         }
 
+        interrupt::allocate(offsets.len() * (steps.end - steps.start) as usize * 2 * ELEMENT_BYTES)?;
         dims.push(ArrayDim { len: (steps.end - steps.start) as i32, lower: 1 });
         offsets =
             offsets.into_iter().flat_map(|outer: i64| steps.clone().map(move |step| outer * length + step)).collect();
     }
 
-    Array { dims, values: offsets.into_iter().map(|offset| array.values.get(offset as usize)?.clone()).collect() }
+    let mut values = Vec::with_capacity(offsets.len());
+    for offset in offsets {
+        values.push(array.values.get(offset as usize).and_then(Option::as_ref).map(copy_of).transpose()?);
+    }
+    Ok(Array { dims, values })
 }
 
 /// Returns true if the assigned expression `source` needs the element's old value, as in `SET a[1].f = …`. It reads

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
-use rupg_types::{Array, Record, Recv, Value, oid};
+use rupg_types::{Array, Recv, Value, oid};
 
 use super::{
     FIRST_OTHER_TYPE,
     base_type::{BaseType, find_by_oid, find_through_arrays, find_through_domains},
-    contains, element_type, input_values, names,
+    element_type, input_values, names,
     types::register_type,
 };
 use crate::{catalog, parse::value_nesting};
@@ -78,50 +78,11 @@ pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Sess
     }
 
     register_type(type_oid);
-    let has_own_input =
-        |part: u32| part == oid::JSONPATH || names::kind_of(part).is_some() || find_by_oid(part).is_some();
-    if !contains(base_oid, &has_own_input) {
-        let value = rupg_func::input(base_oid, text, type_mod, session)?;
-        return input_values::validate_parsed(base_oid, text, value);
+    if let Some(value) = crate::native::arrays::input(base_oid, text, type_mod, session)? {
+        return Ok(value);
     }
-
-    if let Some(element) = element_type(base_oid) {
-        let texts = rupg_types::array_in(text, b',', true, |item| Ok(item.to_owned()))?;
-        return array_of(texts, |item| input(element, &item, type_mod, session));
-    }
-
-    let relation = catalog::fields(base_oid).unwrap_or_default();
-    let texts = split_row(text).filter(|texts| texts.len() == relation.columns.len()).ok_or_else(|| {
-        Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("malformed record literal: \"{text}\""))
-    })?;
-
-    let fields = relation.columns.iter().zip(texts);
-    let values =
-        fields.map(|(field, text)| text.map_or(Ok(Value::Null), |text| input(field.ty, &text, field.typmod, session)));
-    let types = relation.columns.iter().map(|field| field.ty).collect();
-    Ok(Value::Record(Box::new(Record::new(types, values.collect::<Result<_>>()?))))
-}
-
-/// Splits a row literal such as `(1,"a ""b""",)` into its fields, with `None` for a NULL field. Returns `None` if the
-/// text is malformed.
-fn split_row(text: &str) -> Option<Vec<Option<String>>> {
-    let mut rest = text.trim_ascii().strip_prefix('(')?.chars().peekable();
-    let mut fields = vec![None::<String>];
-    let mut is_quoted = false;
-    loop {
-        match rest.next()? {
-            ')' if !is_quoted => return rest.next().is_none().then_some(fields),
-            ',' if !is_quoted => fields.push(None),
-            letter => {
-                let field = fields.last_mut()?.get_or_insert_default();
-                match letter {
-                    '\\' => field.push(rest.next()?),
-                    '"' if !is_quoted || rest.next_if_eq(&'"').is_none() => is_quoted = !is_quoted,
-                    _ => field.push(letter),
-                }
-            }
-        }
-    }
+    let value = rupg_func::input(base_oid, text, type_mod, session)?;
+    input_values::validate_parsed(base_oid, text, value)
 }
 
 fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Value> {

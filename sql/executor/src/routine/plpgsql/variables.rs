@@ -232,31 +232,18 @@ impl FunctionCall<'_, '_> {
         }
     }
 
-    /// Assigns the element at `subscripts` of the array in a variable. That happens in place for an existing element,
-    /// and for the one just after the end of a one-dimensional array.
+    /// Assigns the element at `subscripts` of the array in a variable, in place.
     fn assign_array_element(&mut self, id: VariableId, subscripts: &[i32], value: Value) -> Result<()> {
-        let mut element = to_array_element(value);
-        if let Value::Array(array) = &mut self.variable_values[id] {
-            if let Some(offset) = element_offset(array, subscripts) {
-                array.values[offset] = element;
-                return Ok(());
-            }
-            if let [ArrayDim { len, lower }] = &array.dims[..]
-                && let [index] = subscripts
-                && lower.checked_add(*len) == Some(*index)
-            {
-                let mut elements = vec![element];
-                if append_elements(array, &mut elements) {
-                    return Ok(());
-                }
-                element = elements.pop().flatten();
-            }
-        }
+        let element = to_array_element(value);
+        let Value::Array(array) = &mut self.variable_values[id] else {
+            self.variable_values[id] = Value::Array(Box::new(Array::empty().set_element(subscripts, element)?));
+            return Ok(());
+        };
 
-        // Any other subscript changes the array's bounds or is an error, so it works on a copy.
-        let array =
-            if let Value::Array(array) = &self.variable_values[id] { Array::clone(array) } else { Array::empty() };
-        self.variable_values[id] = Value::Array(Box::new(array.set_element(subscripts, element)?));
+        match element_offset(array, subscripts) {
+            Some(offset) => array.values[offset] = element,
+            None => pg::eval::assign_element(array, subscripts, element)?,
+        }
         Ok(())
     }
 

@@ -199,7 +199,11 @@ fn replace_elements(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             Some(key) => !needle.is_null() && rupg_func::compare(needle_type, &key, needle_type, &needle)?.is_eq(),
             None => needle.is_null(),
         };
-        array.values.extend(if is_match { new.clone() } else { Some(old) });
+        match &new {
+            _ if !is_match => array.values.push(old),
+            Some(new) => array.values.push(new.as_ref().map(crate::eval::copy_of).transpose()?),
+            None => {}
+        }
     }
 
     match array.dims.as_mut_slice() {

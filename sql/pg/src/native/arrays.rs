@@ -1,5 +1,0 @@
-//! Arrays, rows, ranges and multiranges.
-
-use super::Entry;
-
-pub(super) const ENTRIES: &[Entry] = &[];

@@ -1,0 +1,88 @@
+//! Makes multiranges of ranges in any order (manual, 8.17).
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::Call;
+use rupg_types::{Range, Value};
+
+use super::{largest_part, search::sort_key, sort_by, wrong_arguments};
+use crate::{
+    interrupt, kernel,
+    native::{Estimate, cost::size_of_arguments},
+};
+
+/// So many ranges are merged without a check for interrupts.
+const BATCH: usize = 256;
+/// A step copies so many bytes.
+const COPIED_BYTES_PER_STEP: usize = 64;
+
+/// Returns the multirange of the type `type_oid` that covers these ranges.
+pub(crate) fn multirange_of(type_oid: u32, mut ranges: Vec<Range>) -> Result<Value> {
+    kernel::register_type(type_oid);
+    if ranges.len() > BATCH {
+        ranges = sorted(type_oid, ranges)?;
+    }
+
+    interrupt::allocate(size_of_val(&ranges[..]))?;
+    let mut merged = Vec::with_capacity(ranges.len());
+    let mut rest = ranges.into_iter();
+    while rest.len() > 0 {
+        // Of those merged so far, only the last can reach the ranges that follow.
+        let batch = Vec::from_iter(merged.pop().into_iter().chain(rest.by_ref().take(BATCH)));
+        let largest = batch.iter().map(|range| largest_part(&range.lower) + largest_part(&range.upper)).max();
+        interrupt::step(batch.len() * (16 + largest.unwrap_or(0) / COPIED_BYTES_PER_STEP))?;
+        if let Value::Multirange(batch) = rupg_func::range_agg(type_oid, batch)? {
+            merged.extend(batch);
+        }
+    }
+    merged.shrink_to_fit();
+    Ok(Value::Multirange(merged))
+}
+
+fn sorted(type_oid: u32, ranges: Vec<Range>) -> Result<Vec<Range>> {
+    interrupt::allocate(ranges.len() * size_of::<(Vec<u8>, Value)>())?;
+    let mut keyed = Vec::with_capacity(ranges.len());
+    for range in ranges {
+        let range = Value::Range(Box::new(range));
+        keyed.push((sort_key(type_oid, &range)?, range));
+    }
+
+    sort_by(&mut keyed, |left, right| left.0.cmp(&right.0))?;
+    interrupt::allocate(keyed.len() * size_of::<Range>())?;
+    let unboxed = |(_, range)| if let Value::Range(range) = range { *range } else { Range::empty() };
+    Ok(keyed.into_iter().map(unboxed).collect())
+}
+
+pub(super) fn from_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::Array(array)] = arguments else { return Err(wrong_arguments()) };
+    if array.dims.len() > 1 {
+        let message = "multiranges cannot be constructed from multidimensional arrays";
+        return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
+    }
+
+    interrupt::allocate(size_of_arguments(arguments))?;
+    let mut ranges = Vec::with_capacity(array.values.len());
+    for element in &array.values {
+        let Some(Value::Range(range)) = element else {
+            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "multirange values cannot contain null members"));
+        };
+        ranges.push(Range::clone(range));
+    }
+    multirange_of(call.ret, ranges)
+}
+
+pub(super) fn union(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::Multirange(left), Value::Multirange(right)] = arguments else { return Err(wrong_arguments()) };
+    interrupt::allocate(size_of_arguments(arguments))?;
+    multirange_of(call.ret, [&left[..], &right[..]].concat())
+}
+
+/// An intersection or a difference passes once over both multiranges, but may copy one bound for each range.
+pub(super) fn sweep_cost(_: &Call<'_>, arguments: &[Value]) -> Estimate {
+    let count = |value: &Value| if let Value::Multirange(ranges) = value { ranges.len() } else { 0 };
+    let ranges: usize = arguments.iter().map(count).sum();
+    let largest = arguments.iter().map(largest_part).max().unwrap_or(0);
+    Estimate {
+        steps: ranges as f64 * (largest / COPIED_BYTES_PER_STEP) as f64,
+        bytes: 4.0 * size_of_arguments(arguments) as f64,
+    }
+}

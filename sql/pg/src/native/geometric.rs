@@ -1,5 +1,0 @@
-//! PostgreSQL's geometric types.
-
-use super::Entry;
-
-pub(super) const ENTRIES: &[Entry] = &[];
