@@ -1,5 +1,0 @@
-//! `json`, `jsonb` and `jsonpath`.
-
-use super::Entry;
-
-pub(super) const ENTRIES: &[Entry] = &[];
