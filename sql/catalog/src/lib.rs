@@ -26,6 +26,7 @@
 //! | [`store::decoding_notes`] | what a transaction tells logical decoding beyond its row versions |
 //! | [`snapshot::placement`] | the placement of tables' replicas and leaders |
 //! | [`lookup`] | the typed rows that the analyser reads: `pg::catalog::Catalog` for a snapshot |
+//! | [`memory`] | what a database's catalog takes in memory |
 //! | [`types`], [`error`] | the values that columns hold, and errors with their SQLSTATE |
 //!
 //! Not here: statements, sessions, the rows of `pg_catalog` and of users' tables, DataFusion.
@@ -48,6 +49,7 @@ pub mod indexes;
 pub mod large_object;
 pub mod lease;
 pub mod lookup;
+pub mod memory;
 pub mod name;
 pub mod object;
 pub mod oids;

@@ -230,6 +230,7 @@ impl Backends {
             sequences: Arc::new(sequences(pid)),
             advisory: advisory(pid),
             cancel: CancelToken::with_account(Account::of_session(Arc::clone(resources.memory()))),
+            inbox: (Mutex::new(NotificationQueue::new(resources.memory())), Notify::new()),
             resources,
             client: ClientConnection {
                 address: startup.client_address.clone(),
@@ -243,7 +244,6 @@ impl Backends {
             started_us: now_us,
             noted_settings: Mutex::default(),
             pending: Mutex::default(),
-            inbox: Default::default(),
             notices: Mutex::default(),
             activity: Mutex::new(Activity {
                 state_changed_us: now_us,
@@ -399,8 +399,8 @@ impl Backend {
         }
 
         let mut inbox = self.inbox.0.lock();
-        if !inbox.push(notification, table::memory::operator_headroom) {
-            *inbox = NotificationQueue::default();
+        if !inbox.push(notification) {
+            inbox.take();
             let message = "terminating connection because it takes no notifications";
             self.cancel.terminate(SqlError::new(SqlState::OUT_OF_MEMORY, message).fatal());
             return;
@@ -411,14 +411,14 @@ impl Backend {
 
     /// Waits until a NOTIFY message is queued for the client.
     pub async fn told(&self) {
-        while self.inbox.0.lock().notifications.is_empty() {
+        while self.inbox.0.lock().is_empty() {
             self.inbox.1.notified().await;
         }
     }
 
     /// Takes the queued notifications. They are sent to the client only between transactions.
     pub fn take_notifications(&self) -> Vec<Notification> {
-        std::mem::take(&mut *self.inbox.0.lock()).notifications
+        self.inbox.0.lock().take()
     }
 
     /// Queues a notice that a function raised, for the client.
@@ -497,7 +497,11 @@ impl Backend {
 
     /// Records that the session is idle and waits for the client.
     pub fn rests(&self, state: SessionState, now_us: u64) {
-        self.activity.lock().set_state(state, now_us);
+        let mut activity = self.activity.lock();
+        activity.set_state(state, now_us);
+        if activity.full_query.len() > MAX_QUERY_BYTES {
+            activity.full_query = String::new();
+        }
     }
 
     /// Adds the times that the session has spent until `now_us` to the counters of its database.

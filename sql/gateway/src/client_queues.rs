@@ -1,11 +1,14 @@
 //! The notices and notifications that wait for a session's client. Both queues grow while the node has memory, and
 //! neither loses a message in silence.
 
+use std::sync::Arc;
+
 use catalog::error::{Report, Severity, SqlError, SqlState};
+use table::memory::{KeptMemory, SessionMemory};
 
 use crate::notification::Notification;
 
-/// The bytes that a queue may hold however short of memory the node is.
+/// The bytes that a queue of notices may hold however short of memory the node is.
 const GUARANTEED_BYTES: usize = 16 << 20;
 /// The node's memory is measured each time a queue has grown by this many bytes.
 const MEMORY_CHECK_BYTES: usize = 1 << 20;
@@ -18,23 +21,36 @@ fn may_grow(old_bytes: usize, new_bytes: usize, headroom: impl FnOnce() -> isize
 }
 
 /// Notifications that have not been sent to the client yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct NotificationQueue {
-    pub notifications: Vec<Notification>,
-    bytes: usize,
+    notifications: Vec<Notification>,
+    memory: KeptMemory,
 }
 
 impl NotificationQueue {
-    /// Adds a notification. Returns false instead if the queue may not grow; see [`may_grow`].
-    pub fn push(&mut self, notification: Notification, headroom: impl FnOnce() -> isize) -> bool {
-        let bytes = self.bytes + notification.channel.len() + notification.payload.len() + size_of::<Notification>();
-        if !may_grow(self.bytes, bytes, headroom) {
-            return false;
-        }
+    pub fn new(session: &Arc<SessionMemory>) -> Self {
+        NotificationQueue { notifications: Vec::new(), memory: KeptMemory::of_session(session) }
+    }
 
-        self.bytes = bytes;
-        self.notifications.push(notification);
-        true
+    pub fn is_empty(&self) -> bool {
+        self.notifications.is_empty()
+    }
+
+    /// Adds a notification. Returns false instead if the session may not keep more.
+    pub fn push(&mut self, notification: Notification) -> bool {
+        // Sending it takes as much memory again.
+        let bytes = 2 * (notification.channel.len() + notification.payload.len() + size_of::<Notification>());
+        let has_room = self.memory.resize_if_room(self.memory.bytes() + bytes);
+        if has_room {
+            self.notifications.push(notification);
+        }
+        has_room
+    }
+
+    /// Empties the queue, and returns the notifications oldest first.
+    pub fn take(&mut self) -> Vec<Notification> {
+        self.memory.set(0);
+        std::mem::take(&mut self.notifications)
     }
 }
 
@@ -97,13 +113,15 @@ mod tests {
     }
 
     #[test]
-    fn notifications_wait_while_the_node_has_memory() {
+    fn notifications_wait_while_their_group_has_memory() {
+        let group = table::memory::GroupMemory::new();
+        group.configure(Some(16 << 20), 100);
+        let mut queue = NotificationQueue::new(&SessionMemory::new(Arc::clone(&group)));
+
         let notification = || Notification { pid: 1, channel: "c".into(), payload: "p".repeat(7999) };
-        let accepted_count = |headroom: isize| {
-            let mut queue = NotificationQueue::default();
-            (0..5000).position(|_| !queue.push(notification(), || headroom))
-        };
-        assert_eq!(accepted_count(1 << 30), None);
-        assert!(accepted_count(-1).is_some_and(|count| (2000..2300).contains(&count)));
+        let accepted_count = (0..5000).position(|_| !queue.push(notification())).unwrap();
+        assert!((700..800).contains(&accepted_count), "{accepted_count}");
+        assert_eq!(queue.take().len(), accepted_count);
+        assert_eq!(group.used_bytes(), 0);
     }
 }

@@ -353,8 +353,16 @@ impl Gateway {
         (share.group != 0).then(|| self.resource_groups.account_for_request(&self.known_catalog(), share))
     }
 
+    /// Brings the charges of the catalogs in memory up to date.
+    pub fn charge_catalogs(&self) {
+        if let Some(catalog) = self.catalog.get() {
+            self.resource_groups.charge_catalogs(&catalog.current(), catalog.memory_use());
+        }
+    }
+
     /// Returns this node's rows of `flaredb.usage`.
     fn usage(&self) -> Vec<GroupUsage> {
+        self.charge_catalogs();
         let store_id = self.client().local_store().unwrap_or_default().0;
         let backends = self.backends.all();
         let members = backends.iter().map(|backend| &backend.resources);
@@ -555,6 +563,18 @@ impl Gateway {
         self.leased_catalog()?.load(database).await
     }
 
+    /// Like [`Self::database_catalog`], for DROP DATABASE. If the node has no memory for the whole catalog, returns only
+    /// what that needs.
+    pub async fn catalog_for_drop(&self, database: u32) -> SqlResult<Arc<CatalogSnapshot>> {
+        match self.database_catalog(database).await {
+            Err(error) if error.sqlstate == SqlState::OUT_OF_MEMORY => {
+                let txn = self.client().begin().await?;
+                store::load_for_drop(&txn, database).boxed().await.map(Arc::new)
+            }
+            loaded => loaded,
+        }
+    }
+
     /// Returns the newest known catalog of a database that the caller has a session in.
     pub fn known_database(&self, database: u32) -> Arc<CatalogSnapshot> {
         self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()
@@ -640,7 +660,12 @@ impl Gateway {
 
         // The caller goes on with the new catalog, which a large change has left to be read.
         if let Some(catalog) = self.catalog.get().filter(|catalog| catalog.is_loaded(database)) {
-            catalog.load(database).await?;
+            // The change is committed, so a lack of memory fails only the next statement.
+            if let Err(error) = catalog.load(database).await
+                && error.sqlstate != SqlState::OUT_OF_MEMORY
+            {
+                return Err(error);
+            }
         }
         Ok(())
     }

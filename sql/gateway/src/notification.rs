@@ -139,6 +139,11 @@ impl PendingNotifications {
         self.changes.push(change);
     }
 
+    /// Returns the number of pending LISTENs and UNLISTENs.
+    pub fn change_count(&self) -> usize {
+        self.changes.len()
+    }
+
     /// Returns whether any NOTIFY is pending.
     pub fn has_notifications(&self) -> bool {
         !self.notifications.is_empty()

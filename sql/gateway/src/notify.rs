@@ -23,6 +23,7 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, future::select};
 use kv::{CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, ScanOptions, Supervise, Txn};
 use parking_lot::Mutex;
+use table::memory::KeptMemory;
 use tokio::sync::{Notify, watch};
 
 use crate::{
@@ -39,6 +40,13 @@ const KEPT: Duration = Duration::from_secs(60);
 const OWN_PATIENCE: Duration = Duration::from_secs(1);
 /// How many notifications are written before the transaction may spill them, and how many one transaction deletes.
 const BATCH_SIZE: usize = 2048;
+/// The memory of one channel on which a session listens, or is about to. A name has at most 63 bytes.
+const CHANNEL_BYTES: usize = 128;
+
+/// Fails with 53200 if the calling session may not listen on `count` more channels. A commit cannot refuse them.
+pub fn check_room_for_channels(count: usize) -> SqlResult<()> {
+    KeptMemory::try_new(count * CHANNEL_BYTES).map(drop)
+}
 
 fn corrupt_record_error() -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, "a notification's record is damaged")
@@ -93,8 +101,22 @@ pub struct Channels {
 
 #[derive(Default)]
 struct State {
-    /// Each listening session with its channels, by process id.
-    listeners: BTreeMap<u32, (Arc<Backend>, BTreeSet<String>)>,
+    /// By process id.
+    listeners: BTreeMap<u32, Listener>,
+}
+
+/// A session that listens, with its channels.
+struct Listener {
+    backend: Arc<Backend>,
+    channels: BTreeSet<String>,
+    memory: KeptMemory,
+}
+
+impl Listener {
+    fn new(backend: &Arc<Backend>) -> Self {
+        let memory = KeptMemory::of_session(backend.resources.memory());
+        Listener { backend: Arc::clone(backend), channels: BTreeSet::new(), memory }
+    }
 }
 
 impl Channels {
@@ -122,8 +144,9 @@ impl Channels {
         let newest = decode_counter(self.config.client.get_latest(&newest_key()).await?)?;
 
         let mut state = self.state.lock();
-        let listener = state.listeners.entry(backend.pid).or_insert_with(|| (Arc::clone(backend), BTreeSet::new()));
-        listener.1.insert(channel);
+        let listener = state.listeners.entry(backend.pid).or_insert_with(|| Listener::new(backend));
+        listener.channels.insert(channel);
+        listener.memory.set(listener.channels.len() * CHANNEL_BYTES);
 
         // Start the delivery task if none is running. The `state` lock is still held, so a running task cannot decide
         // to stop in the meantime.
@@ -138,18 +161,19 @@ impl Channels {
     /// Returns the channel at `place` among those on which a session listens, in the order of their names.
     pub fn channel_of(&self, backend: &Backend, place: usize) -> Option<String> {
         let state = self.state.lock();
-        let stored = state.listeners.get(&backend.pid)?.1.iter().nth(place)?;
+        let stored = state.listeners.get(&backend.pid)?.channels.iter().nth(place)?;
         backend.own_channel(stored).map(str::to_owned)
     }
 
     /// Unsubscribes a session from a channel, or from all channels for `None`.
     pub fn unlisten(&self, pid: u32, channel: Option<&str>) {
         let mut state = self.state.lock();
-        let Some((_, channels)) = state.listeners.get_mut(&pid) else { return };
+        let Some(Listener { channels, memory, .. }) = state.listeners.get_mut(&pid) else { return };
         match channel {
             Some(channel) => drop(channels.remove(channel)),
             None => channels.clear(),
         }
+        memory.set(channels.len() * CHANNEL_BYTES);
         if channels.is_empty() {
             state.listeners.remove(&pid);
         }
@@ -248,7 +272,7 @@ impl Channels {
 
     fn deliver_to_listeners(&self, news: &[Notification]) {
         let state = self.state.lock();
-        for (backend, channels) in state.listeners.values() {
+        for Listener { backend, channels, .. } in state.listeners.values() {
             for notification in news.iter().filter(|notification| channels.contains(&notification.channel)) {
                 backend.queue_notification(notification.clone());
             }
@@ -258,8 +282,8 @@ impl Channels {
     /// Terminates all listening sessions, because they have missed notifications.
     fn terminate_listeners(&self, error: &SqlError) {
         let mut state = self.state.lock();
-        for (_, (backend, _)) in std::mem::take(&mut state.listeners) {
-            backend.cancel.terminate(error.clone());
+        for listener in std::mem::take(&mut state.listeners).into_values() {
+            listener.backend.cancel.terminate(error.clone());
         }
     }
 }

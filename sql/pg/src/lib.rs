@@ -99,7 +99,7 @@ pub use parse::{
     explain, inner,
     inner::{Explain, Inner, Prepare},
     login_pattern, maintenance,
-    memory::{check_room_to_parse, install_room_check, parse_within_memory},
+    memory::{check_room_to_parse, install_room_check, parse_tree_bytes, parse_within_memory},
     parsed,
     parsed::{Kind, ParsedStatement, TableName, first_parameter, parse, quoted},
     passwords::without_passwords,

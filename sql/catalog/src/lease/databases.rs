@@ -34,12 +34,15 @@ use crate::{
 
 /// The time without a use after which a database is evicted, unless it is one of [`MIN_IDLE_DATABASES`].
 const MAX_IDLE_TIME: Duration = Duration::from_secs(600);
-/// The number of idle databases that stay whatever their size and age, because a large one takes long to load.
+/// The number of idle databases that stay while the node has memory, because a large one takes long to load.
 const MIN_IDLE_DATABASES: usize = 8;
 /// The number of descriptors in idle databases above which the least recently used ones are evicted.
 const MAX_IDLE_DESCRIPTORS: usize = 8_192;
 /// What an empty database takes, counted in descriptors.
 const DATABASE_OVERHEAD: usize = 16;
+/// While memory is short, a database of at least this many bytes is evicted after this time without a use.
+const LARGE_DATABASE_BYTES: usize = 8 << 20;
+const MAX_IDLE_TIME_IF_LARGE: Duration = Duration::from_secs(5);
 /// The number of queued changes from which a database that nobody reads is loaded anew instead.
 const MAX_QUEUED_CHANGES: usize = 1_024;
 
@@ -324,9 +327,15 @@ impl LoadedCatalogs {
         self.slots.load().keys().copied().collect()
     }
 
+    /// Returns the id of each database in memory, with [`CatalogSnapshot::memory_bytes_of_all_versions`].
+    pub(super) fn memory_use(&self) -> Vec<(u32, usize)> {
+        let slots = self.slots.load();
+        slots.iter().map(|(id, slot)| (*id, slot.snapshot.load().memory_bytes_of_all_versions())).collect()
+    }
+
     /// Evicts the databases that are dropped, have been idle for long, or exceed the room for idle ones. Those in
     /// `in_use` stay. Returns the evicted slots, so that the caller can free them outside of its locks.
-    pub(super) fn evict_idle(&self, in_use: &BTreeSet<u32>, now: Instant) -> Vec<Arc<Slot>> {
+    pub(super) fn evict_idle(&self, in_use: &BTreeSet<u32>, is_memory_short: bool, now: Instant) -> Vec<Arc<Slot>> {
         let _no_new_version = self.change_times.lock();
         let mut slots = SharedMap::clone(&self.slots.load());
         let mut idle = Vec::new();
@@ -335,7 +344,7 @@ impl LoadedCatalogs {
             if in_use.contains(database) || slot.applying.is_locked() || slot.reading.try_lock().is_err() {
                 *last_used = now;
             } else {
-                idle.push((*last_used, *database, slot.snapshot.load().descriptor_count()));
+                idle.push((*last_used, *database, slot.snapshot.load_full()));
             }
         }
         idle.sort_by_key(|(last_used, ..)| Reverse(*last_used));
@@ -343,10 +352,13 @@ impl LoadedCatalogs {
         let cluster = self.cluster.load();
         let mut descriptors = 0;
         let mut evicted = Vec::new();
-        for (rank, (last_used, database, descriptor_count)) in idle.into_iter().enumerate() {
+        for (rank, (last_used, database, snapshot)) in idle.into_iter().enumerate() {
             let mut must_go = cluster.database_by_id(database).is_none();
+            if is_memory_short && snapshot.memory_bytes_of_all_versions() >= LARGE_DATABASE_BYTES {
+                must_go |= now.since(last_used) > MAX_IDLE_TIME_IF_LARGE;
+            }
             if rank >= MIN_IDLE_DATABASES {
-                descriptors += descriptor_count + DATABASE_OVERHEAD;
+                descriptors += snapshot.descriptor_count() + DATABASE_OVERHEAD;
                 must_go |= descriptors > MAX_IDLE_DESCRIPTORS || now.since(last_used) > MAX_IDLE_TIME;
             }
 

@@ -177,6 +177,11 @@ impl LeasedCatalog {
         self.catalogs.ids().into_iter().filter_map(|database| self.loaded(database)).collect()
     }
 
+    /// Returns the id of each database in memory, with [`CatalogSnapshot::memory_bytes_of_all_versions`].
+    pub fn memory_use(&self) -> Vec<(u32, usize)> {
+        self.catalogs.memory_use()
+    }
+
     /// Returns true if a database is in memory, or is being loaded.
     pub fn is_loaded(&self, database: u32) -> bool {
         self.catalogs.has(database)
@@ -189,7 +194,7 @@ impl LeasedCatalog {
     }
 
     /// Returns the newest catalog of any database, and reads from storage what memory lacks. The catalog of a database
-    /// that does not exist is empty.
+    /// that does not exist is empty. Fails with 53200 if the process has no memory for it.
     pub fn load(&self, database: u32) -> BoxFuture<'_, SqlResult<Arc<CatalogSnapshot>>> {
         Box::pin(async move {
             loop {
@@ -233,10 +238,19 @@ impl LeasedCatalog {
     /// Frees the databases that no session has open, if they are dropped, idle for long, or too many. Returns true if
     /// there were any.
     pub fn evict_idle(&self) -> bool {
+        self.evict(false)
+    }
+
+    /// Like [`Self::evict_idle`], for a node that is short of memory. Large databases go after a few idle seconds.
+    pub fn evict_idle_or_large(&self) -> bool {
+        self.evict(true)
+    }
+
+    fn evict(&self, is_memory_short: bool) -> bool {
         // No session begins meanwhile.
         let fences = self.fences.lock();
         let in_use = BTreeSet::from_iter(fences.iter().filter_map(|fence| Some(fence.upgrade()?.database())));
-        let evicted = self.catalogs.evict_idle(&in_use, self.clock.now());
+        let evicted = self.catalogs.evict_idle(&in_use, is_memory_short, self.clock.now());
         drop(fences);
         !evicted.is_empty()
     }

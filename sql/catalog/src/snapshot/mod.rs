@@ -47,6 +47,7 @@ use crate::{
         foreign_key::{Action, ForeignKeyDescriptor},
     },
     error::{SqlError, SqlResult, SqlState},
+    memory,
     name::{PUBLIC_SCHEMA, RelationName},
     object::Object,
     role::{
@@ -458,7 +459,7 @@ impl CatalogSnapshot {
 
         self.by_id.insert(table.id, Arc::clone(&table));
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
-        self.definitions.replace(table.id, self.is_part_of_type(table.id));
+        self.definitions.replace(table.id, memory::table_bytes(&table), self.is_part_of_type(table.id));
         table
     }
     /// Recomputes the cached list of referenced functions (`callable`) of each table whose expressions use object `id`.
@@ -547,7 +548,7 @@ impl CatalogSnapshot {
     }
     /// Adds a sequence, and leaves its keys in the directory to the caller.
     fn insert_sequence(&mut self, sequence: &Sequence) {
-        self.definitions.replace(sequence.id, false);
+        self.definitions.replace(sequence.id, memory::SEQUENCE_BYTES, false);
         self.sequences.insert(sequence.id, Arc::clone(sequence));
         self.refresh_tables_naming(sequence.id);
     }
@@ -579,15 +580,14 @@ impl CatalogSnapshot {
             self.directory.remove(old.id, DirectoryKey::of_object(&old));
             // The definitions of an operator's users have its links and its function, so they are loaded again.
             if old.kind == ObjectKind::Operator {
-                let ids = Vec::from_iter(self.users_of(old.id).map(|user| user.id));
-                for id in ids {
-                    self.definitions.replace(id, true);
+                for user in Vec::from_iter(self.users_of(old.id).cloned()) {
+                    self.definitions.replace(user.id, memory::object_bytes(&user), true);
                 }
             }
         }
 
         self.directory.add(object.id, DirectoryKey::of_object(&object));
-        self.definitions.replace(object.id, self.affects_types(&object));
+        self.definitions.replace(object.id, memory::object_bytes(&object), self.affects_types(&object));
         self.refresh_tables_calling(&object);
     }
 

@@ -32,6 +32,11 @@ impl<'a> Reload<'a> {
         }
     }
 
+    /// Returns [`CatalogSnapshot::memory_bytes`] of the records so far.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.catalog.memory_bytes()
+    }
+
     /// Applies a stored record, unless the snapshot has it already.
     pub(crate) fn add(&mut self, mut record: Record) {
         // A table that has lost its name must go first, or a refresh of its `callable` would take the name back.

@@ -15,6 +15,7 @@ use pg::{
 
 use crate::{
     error::{SqlError, SqlResult},
+    memory::{CountedVersion, VersionsInMemory},
     shared_map::SharedMap,
 };
 
@@ -22,8 +23,8 @@ use crate::{
 pub type ColumnOrigin = Option<(u32, i16)>;
 
 /// What is derived from one version of a descriptor. Failures are not kept.
-#[derive(Default)]
 pub(crate) struct Slot {
+    memory: CountedVersion,
     pub(crate) definition: OnceLock<Arc<Definition>>,
     /// For a view: its rows without its columns, for which its query need not be analysed.
     pub(crate) outline: OnceLock<Arc<Definition>>,
@@ -45,18 +46,30 @@ pub(crate) struct DefinitionCache {
     slots: SharedMap<u32, Arc<Slot>>,
     pub(crate) generation: u64,
     pub(crate) type_generation: u64,
+    /// The estimated memory of the descriptors and their slots.
+    pub(crate) bytes: usize,
+    pub(crate) versions: VersionsInMemory,
 }
 
 impl DefinitionCache {
-    /// Records that a descriptor is new or has changed.
-    pub(crate) fn replace(&mut self, id: u32, affects_types: bool) {
-        self.slots.insert(id, Arc::default());
+    /// Records that a descriptor is new or has changed. With what is derived from it, it takes `bytes` of memory.
+    pub(crate) fn replace(&mut self, id: u32, bytes: usize, affects_types: bool) {
+        let slot = Slot {
+            memory: self.versions.add(bytes),
+            definition: OnceLock::new(),
+            outline: OnceLock::new(),
+            dependencies: OnceLock::new(),
+            origins: OnceLock::new(),
+            checks: Mutex::default(),
+        };
+        self.bytes += bytes;
+        self.bytes -= self.slots.insert(id, Arc::new(slot)).map_or(0, |old| old.memory.bytes);
         self.advance(affects_types);
     }
 
     /// Records that a descriptor was dropped.
     pub(crate) fn remove(&mut self, id: u32, affects_types: bool) {
-        self.slots.remove(&id);
+        self.bytes -= self.slots.remove(&id).map_or(0, |old| old.memory.bytes);
         self.advance(affects_types);
     }
 

@@ -224,6 +224,20 @@ pub async fn last_owners(txn: &Txn, database: u32) -> SqlResult<BTreeMap<u32, u3
     Ok(owners)
 }
 
+/// Returns the storage ids of the tables of a database that were dropped, truncated or rewritten, and still have notes.
+pub async fn kept_storage_ids(txn: &Txn, database: u32) -> SqlResult<Vec<u64>> {
+    let mut storage_ids = Vec::new();
+    let mut add = |storage, note: DroppedNote| {
+        if let Some(Garbage::Storage(storage_id)) = storage
+            && note.object.is_some_and(|object| object.database == database)
+        {
+            storage_ids.push(storage_id);
+        }
+    };
+    visit(txn, &mut add).await?;
+    Ok(storage_ids)
+}
+
 /// Returns the note about exactly this storage or index, if `txn` sees one.
 pub async fn note_of(txn: &Txn, garbage: Garbage) -> SqlResult<Option<DroppedNote>> {
     let Some(key) = storage_note_key(garbage) else { return Ok(None) };

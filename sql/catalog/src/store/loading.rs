@@ -1,10 +1,11 @@
 //! Reads the catalog's records: the cluster part, one database, or single tables.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
 use kv::{ScanOptions, Txn};
+use pg::ObjectKind;
 use proto::{
     KeyRange,
     keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_range},
@@ -16,9 +17,10 @@ use super::{
     number, record_key, storage_key,
 };
 use crate::{
-    CatalogSnapshot, RelationId, Table, database,
+    CatalogSnapshot, RelationId, Table, TableDescriptor, database,
     descriptor::record,
     error::SqlResult,
+    memory,
     role::protection::SHARED,
     snapshot::{Record, reload::Reload},
 };
@@ -72,12 +74,38 @@ async fn scan_records(txn: &Txn, ranges: Vec<KeyRange>, visit: &mut (dyn FnMut(R
 }
 
 /// Makes a database's `catalog` equal to the records that `txn` sees. Returns the ids of the tables that may have
-/// changed.
+/// changed. Fails with 53200 if the process has no memory for them.
 async fn reload(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<Vec<u32>> {
     let ranges = database_ranges(catalog.database_id());
     let mut reload = Reload::new(catalog);
-    scan_records(txn, ranges, &mut |record| reload.add(record)).await?;
+    let mut add = |key: Bytes, value: Bytes| {
+        let bytes_before = reload.memory_bytes();
+        reload.add(journal::decode(&key, Some(&value))?);
+        memory::check_load(bytes_before, reload.memory_bytes())
+    };
+    scan(txn, ranges, &mut add).await?;
     Ok(reload.finish())
+}
+
+/// Loads what DROP DATABASE needs of a catalog that may be too large for the node: its subscriptions, its sequences,
+/// and its tables with nothing but their ids and names.
+pub async fn load_for_drop(txn: &Txn, database: u32) -> SqlResult<CatalogSnapshot> {
+    let mut catalog = CatalogSnapshot::default().empty_database(database);
+    let mut add = |record: Record| match record {
+        Record::Table(table) => {
+            let bare = TableDescriptor::new(table.id, table.name.clone(), Vec::new(), Vec::new());
+            catalog.put(Arc::new(TableDescriptor {
+                storage_id: table.storage_id,
+                schema: table.schema.clone(),
+                ..bare
+            }));
+        }
+        Record::Sequence(sequence) => catalog.put_sequence(sequence),
+        Record::Object(object) if object.kind == ObjectKind::Subscription => catalog.put_object(object),
+        _ => {}
+    };
+    scan_records(txn, database_ranges(database), &mut add).await?;
+    Ok(catalog)
 }
 
 /// Loads the cluster part of the catalog, as `txn` sees it: roles, databases and their privileges.
@@ -138,7 +166,9 @@ pub(crate) async fn apply_deltas(txn: &Txn, catalog: &mut CatalogSnapshot, delta
                 for keys in keys.chunks(KEYS_PER_READ) {
                     let values = txn.get_many(keys).await?;
                     let records = keys.iter().zip(values).map(|(key, value)| journal::decode(key, value.as_deref()));
+                    let bytes_before = catalog.memory_bytes();
                     touched.extend(catalog.apply_all(&records.collect::<SqlResult<Vec<Record>>>()?));
+                    memory::check_load(bytes_before, catalog.memory_bytes())?;
                 }
             }
             Delta::Reload => {}

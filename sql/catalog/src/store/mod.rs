@@ -76,7 +76,7 @@ use crate::{
 
 pub(crate) use self::loading::apply_deltas;
 pub use self::{
-    loading::{catch_up, load, load_cluster, load_past, tables_by_storage, visit_tables},
+    loading::{catch_up, load, load_cluster, load_for_drop, load_past, tables_by_storage, visit_tables},
     writing::write,
 };
 pub use crate::{

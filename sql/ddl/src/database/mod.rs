@@ -72,7 +72,7 @@ pub async fn run(
                 Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot drop a template database"))
             }
             Ok(database) => {
-                let contents = gateway.database_catalog(database.id).await?;
+                let contents = gateway.catalog_for_drop(database.id).await?;
                 crate::replication::subscription::check_none(&contents, name)?;
                 drop(pending, &database, &contents);
                 Ok(Vec::new())

@@ -13,6 +13,7 @@ use planner::{
     cost::{calls_users_for_each_row, is_generic_as_good},
     plan::{ColumnarMode, NodeKind, Plan},
 };
+use table::memory::{Allocated, KeptMemory};
 
 use super::CachedQuery;
 
@@ -20,6 +21,11 @@ use super::CachedQuery;
 /// custom plan, and removes one otherwise. The first execution does not vote, so five custom plans run, as in
 /// PostgreSQL.
 const GENERIC_PLAN_WINS_TO_SWITCH: u32 = 4;
+/// A generic plan of this many bytes is kept only from its second use on. Its constants count for the running statement
+/// too, and most such statements run once.
+const LARGE_PLAN_BYTES: usize = 4 << 20;
+/// A shared plan of at most this many bytes is covered by the size of its entry in the node's cache.
+const SMALL_PLAN_BYTES: usize = 8 << 10;
 
 /// How a statement with parameters chooses its plan. The first three are the values of the setting `plan_cache_mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,6 +84,8 @@ pub struct CachedPlan {
     pub is_generic: bool,
     reads_by_unique_keys: bool,
     plan_shape_hash: OnceLock<u64>,
+    /// Counts a generic plan that its query keeps.
+    _memory: KeptMemory,
 }
 
 impl CachedPlan {
@@ -117,6 +125,7 @@ impl CachedPlan {
             is_generic: false,
             reads_by_unique_keys,
             plan_shape_hash: OnceLock::new(),
+            _memory: KeptMemory::default(),
         }
     }
 
@@ -140,6 +149,7 @@ pub(super) struct PlanHistory {
     /// THEN 1 / 0 END`, or the plan cannot be shared between sessions.
     lacks_generic_plan: bool,
     has_run: bool,
+    has_made_large_plan: bool,
     /// A score that rises with each custom plan that was no better than the generic plan. Once the score reaches
     /// [`GENERIC_PLAN_WINS_TO_SWITCH`], the generic plan is used.
     generic_plan_preference_score: u32,
@@ -211,15 +221,26 @@ impl CachedQuery {
         Ok(Arc::new(custom))
     }
 
-    /// Makes the generic plan, and caches it unless it is private to a session or the settings have changed meanwhile.
+    /// Makes the generic plan. Caches it unless it is private to a session, the settings have changed meanwhile, or there
+    /// is no memory to keep it.
     fn make_generic_plan(&self, settings: &PlanSettings, maker: &mut dyn PlanMaker) -> SqlResult<Arc<CachedPlan>> {
-        let plan = Arc::new(CachedPlan { is_generic: true, ..maker.make_plan(None)? });
+        let allocated = Allocated::from_now();
+        let plan = maker.make_plan(None)?;
+        let bytes = allocated.bytes();
 
         let mut history = self.plan_history.lock();
+        let is_shared = self.is_shared.load(Ordering::Relaxed);
+        let is_first_large_plan =
+            bytes >= LARGE_PLAN_BYTES && !std::mem::replace(&mut history.has_made_large_plan, true);
+        let mut memory = if is_shared { KeptMemory::shared() } else { KeptMemory::default() };
+        let may_keep =
+            (is_shared && bytes <= SMALL_PLAN_BYTES) || (!is_first_large_plan && memory.resize_if_room(bytes));
+        let plan = Arc::new(CachedPlan { is_generic: true, _memory: memory, ..plan });
+
         // A private plan has a constant that a user's function computed, possibly from one session's state.
-        if plan.is_private && self.is_shared.load(Ordering::Relaxed) {
+        if plan.is_private && is_shared {
             history.lacks_generic_plan = true;
-        } else if history.settings == *settings {
+        } else if may_keep && history.settings == *settings {
             history.generic_plan = Some(Arc::clone(&plan));
             // A plan that reads only by unique keys suits all parameters, and so needs no votes.
             history.generic_plan_preference_score =

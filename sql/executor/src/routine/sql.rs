@@ -17,6 +17,7 @@ use pg::{
     oid::{RECORD, VOID},
     tree::{self, Query},
 };
+use table::memory::{Allocated, KeptMemory};
 
 use super::{cache::PreparedStatement, data_type, frame::CallFrame, utility};
 
@@ -32,6 +33,8 @@ pub(super) struct SqlFunction {
     analysed_statements: Vec<OnceCell<Rc<BodyStatement>>>,
     /// If a statement has a literal such as `'today'`, the start of the client's statement in which that was read.
     relative_time_literal_parsed_at: Cell<Option<i64>>,
+    /// Counts `parsed_statements`. The analysed ones count themselves.
+    _memory: KeptMemory,
 }
 
 /// An analysed statement of a body.
@@ -41,6 +44,7 @@ struct BodyStatement {
     /// The part that yields the rows.
     result_statement_index: Option<usize>,
     result_shape: Option<ResultShape>,
+    _memory: KeptMemory,
 }
 
 /// How the rows of the last statement become the function's values.
@@ -121,6 +125,7 @@ fn body_analysis_settings(frame: &CallFrame<'_>, function: &pg::catalog::Functio
 impl SqlFunction {
     /// Parses the function's body for one call's types. Its statements are analysed later, when each first runs.
     fn new(call: FunctionCall<'_>, source: &str) -> Result<Self> {
+        let allocated = Allocated::from_now();
         let function = Arc::clone(call.function);
         let (parsed_statements, count) = match &function.sql_body {
             Some(body) => (Vec::new(), standard_statements(body.node()?).len()),
@@ -140,6 +145,7 @@ impl SqlFunction {
             analysed_statements: (0..count).map(|_| OnceCell::new()).collect(),
             parsed_statements,
             relative_time_literal_parsed_at: Cell::new(None),
+            _memory: KeptMemory::new(allocated.bytes()),
         })
     }
 
@@ -247,6 +253,7 @@ impl SqlFunction {
             return Ok(Rc::clone(statement));
         }
 
+        let allocated = Allocated::from_now();
         let (analysis, shape) = self.analyze_statement(frame, index)?;
         let text = self.statement_text(index);
         let parts =
@@ -255,6 +262,7 @@ impl SqlFunction {
             rewritten_statements: parts.collect::<Result<_>>()?,
             result_statement_index: analysis.main,
             result_shape: shape,
+            _memory: KeptMemory::new(allocated.bytes()),
         });
         Ok(Rc::clone(self.analysed_statements[index].get_or_init(|| statement)))
     }

@@ -39,6 +39,7 @@ use futures::{
 };
 use kv::{CommitOptions, CommitTsFloor, OnLocked, PairedTxnId, RowLock, RowLockMode, Txn};
 use parking_lot::Mutex;
+use table::memory::KeptMemory;
 
 use self::holders::{HeldLocks, Holder, add_holder, decode, encode};
 use crate::{
@@ -50,6 +51,8 @@ pub use self::{holders::Scope, name::Name};
 
 /// Maximum number of advisory locks per session. Each takes a row lock in some leader's memory.
 const MAX_LOCKS: usize = 20_000;
+/// The memory of one lock: in the session, in its transaction and at the leader. The statement's label is shared.
+const LOCK_BYTES: usize = 768;
 /// The first pause between polls of an advisory lock's stored list of holders. Waiters poll when a leader change has
 /// lost the lock's in-memory wait queue.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
@@ -81,6 +84,7 @@ struct PairedTxns {
 #[derive(Default)]
 struct State {
     held_locks: HeldLocks,
+    memory: KeptMemory,
     /// The count of this node's catalog lease expirations when the session took its first advisory lock. A higher count
     /// later means that the session has lost its advisory locks.
     lease_expirations: u64,
@@ -199,6 +203,8 @@ impl SessionAdvisoryLocks {
                 return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
                     .with_hint(format!("A session has at most {MAX_LOCKS} advisory locks; unlock some first.")));
             }
+            let bytes = (state.held_locks.len() + 1) * LOCK_BYTES;
+            state.memory.try_resize(bytes)?;
 
             let mode = if shared { RowLockMode::Share } else { RowLockMode::Update };
             let on_locked = match (wait, state.lock_timeout) {
@@ -365,6 +371,9 @@ impl SessionAdvisoryLocks {
         }
 
         let mut state = self.state.lock();
+        let bytes = state.held_locks.len() * LOCK_BYTES;
+        state.memory.set(bytes);
+
         let previous_task = state.release_task.take();
         let this = Arc::clone(self);
         let release = async move {

@@ -10,9 +10,9 @@ use std::{
 
 use catalog::CatalogSnapshot;
 use kv::{Clock, Instant, resource_group::CpuAccount};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use proto::wire::GroupUsage;
-use table::memory::GroupMemory;
+use table::memory::{GroupMemory, MemoryCharge};
 
 use super::{
     fair_shares::GroupLoad,
@@ -28,6 +28,8 @@ const LIMITER_FROM: f64 = 0.9;
 const MAX_SLEEP: Duration = Duration::from_millis(20);
 /// The longest wait before one statement of a session whose locks others may need.
 const MAX_DELAY_WITH_LOCKS: Duration = Duration::from_secs(1);
+/// The charge of a catalog is rounded down to a multiple of this, so that a nearly empty database needs no group.
+pub(super) const CATALOG_STEP_BYTES: usize = 64 << 10;
 
 /// Counts a session among the waiters of its group, and its wait when dropped, also after a cancel request.
 struct Waiter<'a> {
@@ -65,6 +67,8 @@ pub(super) struct ResourceGroup {
     pub key: GroupKey,
     pub cpu: Arc<CpuAccount>,
     pub memory: Arc<GroupMemory>,
+    /// In the group of a database: the memory of its catalog.
+    catalog_memory: Mutex<MemoryCharge>,
     /// Whether `limiter` is set. This flag is all that a transaction reads while the group has no limit.
     is_limited: AtomicBool,
     limiter: Mutex<Option<RateLimiter>>,
@@ -79,10 +83,12 @@ pub(super) struct ResourceGroup {
 
 impl ResourceGroup {
     pub fn new(key: GroupKey) -> Self {
+        let memory = GroupMemory::new();
         ResourceGroup {
             key,
             cpu: Arc::new(CpuAccount::new(key.id())),
-            memory: GroupMemory::new(),
+            catalog_memory: Mutex::new(MemoryCharge::kept_by(Arc::clone(&memory))),
+            memory,
             is_limited: AtomicBool::new(false),
             limiter: Mutex::new(None),
             turn: tokio::sync::Mutex::new(()),
@@ -97,6 +103,13 @@ impl ResourceGroup {
         let settings = self.key.settings(catalog);
         self.cpu.set_weight(settings.cpu_weight);
         self.memory.configure(settings.memory_limit, settings.cpu_weight);
+    }
+
+    /// Records that the catalog of the group's database takes `bytes` of memory. Returns its charge.
+    pub fn charge_catalog(&self, bytes: usize) -> MutexGuard<'_, MemoryCharge> {
+        let mut charge = self.catalog_memory.lock();
+        charge.set(bytes / CATALOG_STEP_BYTES * CATALOG_STEP_BYTES);
+        charge
     }
 
     pub fn is_limited(&self) -> bool {

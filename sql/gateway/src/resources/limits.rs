@@ -24,7 +24,11 @@ impl GroupKey {
             |name: &str| [CPU_WEIGHT, MEMORY_LIMIT].iter().any(|setting| setting.eq_ignore_ascii_case(name));
         let is_group =
             |key: &GroupKey| roles.defaults(key.role, key.database).iter().any(|default| makes_group(&default.name));
-        of_role.into_iter().find(is_group).unwrap_or(GroupKey { role: None, database: Some(database) })
+        of_role.into_iter().find(is_group).unwrap_or(GroupKey::of_database(database))
+    }
+
+    pub fn of_database(database: u32) -> Self {
+        GroupKey { role: None, database: Some(database) }
     }
 
     /// Returns the number by which stores know the group.

@@ -15,7 +15,8 @@
 //! Scans, large writes and the tasks of distributed queries count for their group on the node that serves them. That
 //! node cannot delay their transactions, but lets few scans and tasks compute at once (see [`kv::resource_group`]).
 //!
-//! Memory is counted in `table::memory`, and temporary files in `table::spill`.
+//! Memory is counted in `table::memory`, and temporary files in `table::spill`. A database's catalog counts for the
+//! group of that database, whoever has made it.
 
 mod fair_shares;
 mod group;
@@ -30,7 +31,7 @@ use std::{
     time::Duration,
 };
 
-use catalog::CatalogSnapshot;
+use catalog::{CatalogSnapshot, error::SqlResult};
 use futures::future::BoxFuture;
 use kv::{
     Clock, Instant,
@@ -38,10 +39,11 @@ use kv::{
 };
 use parking_lot::Mutex;
 use proto::wire::GroupUsage;
+use table::memory::MemoryCharge;
 
 use self::{
     fair_shares::{FairShares, PeriodStats},
-    group::ResourceGroup,
+    group::{CATALOG_STEP_BYTES, ResourceGroup},
     limits::GroupKey,
     size::{MeasurementState, StoredSize},
 };
@@ -54,6 +56,8 @@ const PERIOD: Duration = Duration::from_millis(100);
 const IDLE_PERIOD: Duration = Duration::from_millis(500);
 /// CPU is scarce if less than this part of the node's cores is idle.
 const SCARCE_BELOW: f64 = 0.15;
+/// A catalog of at most this many bytes may use the reserve of small sessions.
+const SMALL_CATALOG_BYTES: usize = 1 << 20;
 
 /// Tells how busy a node's cores are.
 #[derive(Clone, Copy)]
@@ -106,9 +110,50 @@ impl ResourceGroups {
     pub(crate) fn join(&self, catalog: &CatalogSnapshot, role: u32, database: &catalog::Database) -> SessionResources {
         let group = self.get_or_create(catalog, GroupKey::of_session(catalog.roles(), role, database.id));
         let size = Arc::clone(self.sizes.lock().entry(database.unique_id()).or_default());
-        let resources = SessionResources::new(group, GroupKey { role: Some(role), database: Some(database.id) }, size);
+        let login = GroupKey { role: Some(role), database: Some(database.id) };
+        let resources = SessionResources::new(group, login, size);
         resources.reload_limits(catalog);
         resources
+    }
+
+    /// Charges the group of each database with its catalog. `memory_use` has the ids and bytes of those in memory.
+    pub fn charge_catalogs(&self, cluster: &CatalogSnapshot, memory_use: Vec<(u32, usize)>) {
+        let large = memory_use.into_iter().filter(|(_, bytes)| *bytes >= CATALOG_STEP_BYTES);
+        let mut bytes_by_group = BTreeMap::from_iter(large.map(|(id, bytes)| (GroupKey::of_database(id), bytes)));
+        for group in self.list() {
+            drop(group.charge_catalog(bytes_by_group.remove(&group.key).unwrap_or(0)));
+        }
+        for (key, bytes) in bytes_by_group {
+            drop(self.get_or_create(cluster, key).charge_catalog(bytes));
+        }
+    }
+
+    /// Returns whether the group of the database of `catalog`, and the node, have room for all its versions in memory.
+    pub fn has_room_for_catalog(&self, catalog: &CatalogSnapshot) -> bool {
+        self.with_catalog_charge(catalog, MemoryCharge::is_within_bounds)
+    }
+
+    /// Fails with 53200 unless [`Self::has_room_for_catalog`].
+    pub fn check_catalog(&self, catalog: &CatalogSnapshot) -> SqlResult<()> {
+        self.with_catalog_charge(catalog, MemoryCharge::check_bounds).map_err(|error| {
+            let hint = format!(
+                "The definitions of the database take {}kB, and older versions that sessions still hold {}kB. Drop objects or comments, close idle sessions, or raise the limit.",
+                catalog.memory_bytes() >> 10,
+                catalog.memory_bytes_of_all_versions().saturating_sub(catalog.memory_bytes()) >> 10,
+            );
+            error.with_hint(hint)
+        })
+    }
+
+    /// Calls `check` with the current charge of a database's catalog, and with whether that counts as small.
+    fn with_catalog_charge<T>(&self, catalog: &CatalogSnapshot, check: impl FnOnce(&MemoryCharge, bool) -> T) -> T {
+        let group = self.get_or_create(catalog, GroupKey::of_database(catalog.database_id()));
+        group.configure(catalog);
+
+        // A large DROP must make room at once, although idle sessions still hold what it has dropped.
+        let all_bytes = catalog.memory_bytes_of_all_versions();
+        let is_small = catalog.memory_bytes() <= SMALL_CATALOG_BYTES.max(all_bytes / 2);
+        check(&group.charge_catalog(all_bytes), is_small)
     }
 
     /// Returns an account for one request of another node's session.

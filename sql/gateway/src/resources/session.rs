@@ -80,7 +80,8 @@ impl SessionResources {
         }
     }
 
-    pub(crate) fn memory(&self) -> &Arc<SessionMemory> {
+    /// Returns the record of the session's memory.
+    pub fn memory(&self) -> &Arc<SessionMemory> {
         &self.memory
     }
 
@@ -102,6 +103,12 @@ impl SessionResources {
     /// Charges the group for the calling task from now on.
     pub fn charge_task(&self) {
         kv::resource_group::enter(&self.cpu);
+        self.memory.enter();
+    }
+
+    /// Returns whether the session's group is that of its login role, and not that of its database.
+    pub fn is_in_group_of_role(&self) -> bool {
+        self.group.key.role.is_some()
     }
 
     /// Returns whether the group must leave CPU time to other groups now.
@@ -171,8 +178,8 @@ impl SessionResources {
         temporary_storage_ids: impl FnOnce() -> Vec<u64>,
     ) -> Option<BoxFuture<'static, ()>> {
         let waits = [
-            self.database_size.refresh(config, || permanent_storage_ids(&catalog())),
-            self.temporary_size.refresh(config, temporary_storage_ids),
+            self.database_size.refresh(config, self.login.database, || permanent_storage_ids(&catalog())),
+            self.temporary_size.refresh(config, None, temporary_storage_ids),
         ];
         if waits.iter().all(Option::is_none) {
             return None;
@@ -180,7 +187,7 @@ impl SessionResources {
         Some(join_all(waits.into_iter().flatten()).map(drop).boxed())
     }
 
-    /// Fails with 53100 if the database, with the session's temporary tables, was above `flaredb.max_database_size`
+    /// Fails with 53100 if the database, with its past and the session's temporary tables, was above `flaredb.max_database_size`
     /// when it was last measured. Otherwise limits the writes of the open transaction to the room that is left, because
     /// no measurement stops a running statement, or sees an uncommitted table.
     pub fn check_database_size(&self) -> SqlResult<()> {
@@ -193,8 +200,17 @@ impl SessionResources {
         }
 
         let message = format!("database size exceeds \"{MAX_DATABASE_SIZE}\" ({}kB)", limit >> 10);
-        Err(SqlError::new(SqlState::DISK_FULL, message)
-            .with_detail(format!("The database has about {}kB.", bytes >> 10))
-            .with_hint("TRUNCATE and DROP free space with the next measurement, DELETE when the old row versions are collected."))
+        let past_bytes = self.database_size.past_bytes();
+        let detail = format!(
+            "The database has about {}kB. Of these, {}kB are dropped, truncated or rewritten tables that are kept for the past.",
+            bytes >> 10,
+            past_bytes >> 10
+        );
+        let hint = if bytes.saturating_sub(past_bytes) <= limit {
+            "Wait until flaredb.gc_retention has passed. An administrator can run \"flaredb ctl cluster purge\", or raise the limit."
+        } else {
+            "DELETE, TRUNCATE and DROP free space once flaredb.gc_retention has passed, or an administrator has run \"flaredb ctl cluster purge\"."
+        };
+        Err(SqlError::new(SqlState::DISK_FULL, message).with_detail(detail).with_hint(hint))
     }
 }

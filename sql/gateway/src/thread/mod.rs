@@ -25,6 +25,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, channel::oneshot};
 use kv::resource_group::{self, SessionAccount};
+use table::memory::{self, SessionMemory};
 
 use self::{
     run_queue::{GroupQuota, Priority},
@@ -60,6 +61,8 @@ pub struct SessionThread {
     sequential_round_trips: u64,
     /// The account of the session for which the last future has worked.
     cpu_account: Option<Arc<SessionAccount>>,
+    /// The memory of that session.
+    memory: Option<Arc<SessionMemory>>,
 }
 
 impl SessionThread {
@@ -105,6 +108,7 @@ impl SessionThread {
     ) -> impl Future<Output = T> {
         let (sender, output) = oneshot::channel();
         let future = kv::critical_path::measure(self.sequential_round_trips, future.boxed());
+        let future = memory::scope(self.memory.take(), future);
         let future = resource_group::scope(self.cpu_account.take().or_else(resource_group::current), future);
         let future = crate::running::scope(future);
         let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
@@ -137,8 +141,9 @@ impl SessionThread {
             }
 
             let result = output.await.expect("a finished job has sent its output");
-            let ((value, round_trips), cpu_account) = result.unwrap_or_else(|panic| resume_unwind(panic));
+            let (((value, round_trips), memory), cpu_account) = result.unwrap_or_else(|panic| resume_unwind(panic));
             self.cpu_account = cpu_account;
+            self.memory = memory;
             self.sequential_round_trips = round_trips;
             value
         }

@@ -17,6 +17,8 @@ const MIN_CHECKED_BYTES: usize = 64 << 10;
 const TEXT_COPIES: usize = 10;
 /// The share of one token in the parse tree, the typed tree and the plan.
 const BYTES_PER_TOKEN: usize = 224;
+/// The share of one token in the parse tree alone.
+const TREE_BYTES_PER_TOKEN: usize = 112;
 
 /// A function that fails if the process cannot allocate this many bytes.
 type RoomCheck = fn(usize) -> Result<()>;
@@ -47,6 +49,11 @@ pub fn check_room_to_parse(text: &str) -> Result<()> {
 pub fn parse_within_memory(text: &str) -> Result<Vec<ParsedStatement>> {
     check_room_to_parse(text)?;
     parse(text)
+}
+
+/// Estimates the bytes of a [`crate::catalog::StoredSql`] of `text` once it is parsed: the text, and its tree.
+pub fn parse_tree_bytes(text: &str) -> usize {
+    2 * text.len() + token_count(text) * TREE_BYTES_PER_TOKEN
 }
 
 /// Counts the tokens up to the first lexical error, where the grammar stops too.

@@ -20,12 +20,15 @@ use syntax::{
     Command,
     normalise::{self, Literal},
 };
+use table::memory::{self, MemoryCharge};
 
 use super::{Analysis, PlanKind, QueryStatement, StatementPlan, StatementPlanner};
 
 /// Maximum estimated size of the statement cache. Enough for a few thousand statements.
 const MAX_CACHE_BYTES: usize = 64 << 20;
-/// A cache entry with a plan is estimated to take this many times the memory of one without.
+/// A plan above this size is not cached, because it would displace too many others.
+const MAX_PLAN_BYTES: usize = MAX_CACHE_BYTES / 4;
+/// A cache entry with a plan is estimated to take this many times the memory of one without, beside its analysis.
 const ENTRY_WITH_PLAN_SIZE_MULTIPLIER: usize = 32;
 /// Estimated bytes of an entry, excluding its texts.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
@@ -97,12 +100,29 @@ impl CacheScope<'_> {
     }
 }
 
+/// An analysis that the cache lends to prepared statements, which do not count it for their sessions.
+struct LentAnalysis {
+    analysis: Arc<Analysis>,
+    /// An empty charge of the group that has made it.
+    charge: MemoryCharge,
+}
+
+impl Drop for LentAnalysis {
+    fn drop(&mut self) {
+        // The parse tree and a small generic plan take about as much as the analysis.
+        self.charge.set(2 * self.analysis.bytes);
+        _ = self.analysis.charge_after_eviction.set(std::mem::take(&mut self.charge));
+    }
+}
+
 #[derive(Default)]
 struct CacheEntry {
     plan: Option<Arc<StatementPlan>>,
+    /// The [`Analysis::bytes`] of `plan`.
+    plan_bytes: usize,
     /// The parsed statement and the context of its analysis, for analysing it again later. Set only if the entry's key
     /// is the statement's exact text.
-    parsed_statement: Option<(Command, Arc<Analysis>)>,
+    parsed_statement: Option<(Command, LentAnalysis)>,
     /// For each literal: its text while that has been the same in every run, or `None` once it has varied and become a
     /// parameter. Empty for a statement that is cached by its exact text.
     literals_same_in_every_run: Vec<Option<String>>,
@@ -116,8 +136,13 @@ struct CacheEntry {
 impl CacheEntry {
     /// Creates the entry of a statement that is cached by its exact text.
     fn for_exact_text(plan: &Arc<StatementPlan>, command: &Command, analysis: &Arc<Analysis>) -> Self {
-        let source = Some((command.clone(), Arc::clone(analysis)));
-        CacheEntry { plan: Some(Arc::clone(plan)), parsed_statement: source, ..CacheEntry::default() }
+        let lent = LentAnalysis { analysis: Arc::clone(analysis), charge: memory::kept_charge() };
+        CacheEntry {
+            plan: Some(Arc::clone(plan)),
+            plan_bytes: analysis.bytes,
+            parsed_statement: Some((command.clone(), lent)),
+            ..CacheEntry::default()
+        }
     }
 
     /// Returns the plan and the parameter values for `sql`, a statement of this entry's shape, if the plan serves it.
@@ -143,7 +168,8 @@ impl CacheEntry {
 
     fn estimated_bytes(&self, key: &CacheKey) -> usize {
         let texts = key.text.len() + self.literals_same_in_every_run.iter().flatten().map(String::len).sum::<usize>();
-        (ENTRY_OVERHEAD_BYTES + texts) * if self.plan.is_some() { ENTRY_WITH_PLAN_SIZE_MULTIPLIER } else { 1 }
+        let bytes = ENTRY_OVERHEAD_BYTES + texts;
+        if self.plan.is_some() { bytes * ENTRY_WITH_PLAN_SIZE_MULTIPLIER + self.plan_bytes } else { bytes }
     }
 
     fn valid_plan(&self, catalog: &Arc<CatalogSnapshot>) -> Option<Arc<StatementPlan>> {
@@ -223,8 +249,8 @@ impl StatementPlanner {
         scope: CacheScope<'_>,
     ) -> Option<(Arc<StatementPlan>, Command, Arc<Analysis>)> {
         let entry = self.cache.get(&scope.cache_key(sql, false, declared.to_vec())?)?;
-        let (command, analysis) = entry.parsed_statement.clone()?;
-        Some((entry.valid_plan(scope.catalog)?, command, analysis))
+        let (command, lent) = entry.parsed_statement.as_ref()?;
+        Some((entry.valid_plan(scope.catalog)?, command.clone(), Arc::clone(&lent.analysis)))
     }
 
     /// Offers a statement's plan to the cache after [`Self::find_text`] has missed it. The first miss only records the
@@ -238,7 +264,9 @@ impl StatementPlanner {
         analysis: &Arc<Analysis>,
         scope: CacheScope<'_>,
     ) {
-        let Some(key) = scope.cache_key(sql, false, declared.to_vec()).filter(|_| is_cacheable(plan)) else { return };
+        let Some(key) = scope.cache_key(sql, false, declared.to_vec()).filter(|_| is_cacheable(plan, analysis)) else {
+            return;
+        };
         let is_known = self.cache.get(&key).is_some();
         let entry = if is_known { CacheEntry::for_exact_text(plan, command, analysis) } else { CacheEntry::default() };
         self.cache.put(key, entry);
@@ -269,7 +297,7 @@ impl StatementPlanner {
         analysis: &Arc<Analysis>,
         scope: CacheScope<'_>,
     ) {
-        if !is_cacheable(plan) {
+        if !is_cacheable(plan, analysis) {
             return;
         }
 
@@ -333,7 +361,7 @@ impl StatementPlanner {
                 entry
             }
         };
-        self.cache.put(key, entry);
+        self.cache.put(key, CacheEntry { plan_bytes: analysis.bytes, ..entry });
     }
 
     /// Returns the next cache entry for the shape of a statement that the executor runs; `None` if `cached` is to
@@ -388,7 +416,7 @@ impl StatementPlanner {
         sql: &str,
         varying: &[Literal],
         instance: &StatementPlan,
-        Analysis { catalog, session_snapshot }: &Analysis,
+        Analysis { catalog, session_snapshot, .. }: &Analysis,
         scope: CacheScope<'_>,
     ) -> Option<StatementPlan> {
         let PlanKind::Query(instance) = &instance.kind else { return None };
@@ -413,8 +441,8 @@ impl StatementPlanner {
 /// Returns whether a plan may be cached. DO may not: its body is compiled for each run, as in PostgreSQL. Nor may a
 /// statement whose analysis raises a warning, which every client must get, reads the clock, or applies rules that add
 /// queries.
-fn is_cacheable(plan: &StatementPlan) -> bool {
-    if plan.as_of.is_some() {
+fn is_cacheable(plan: &StatementPlan, analysis: &Analysis) -> bool {
+    if plan.as_of.is_some() || analysis.bytes > MAX_PLAN_BYTES {
         return false;
     }
 

@@ -4,7 +4,10 @@ mod cache;
 mod dispatch;
 mod query_statement;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+};
 
 use catalog::{
     CatalogSnapshot, TableDescriptor,
@@ -15,8 +18,9 @@ use catalog::{
 };
 use copy_format::CopyStatement;
 use executor::plan_cache::CachedQuery;
-use pg::control::ControlStatement;
+use pg::control::{ControlStatement, TransactionControl};
 use syntax::{AsOfTime, DeclareStatement, ExecuteStatement, ExplainStatement, PrepareStatement};
+use table::memory::MemoryCharge;
 
 use crate::{
     field::Field,
@@ -103,6 +107,17 @@ pub struct Analysis {
     pub catalog: Arc<CatalogSnapshot>,
     /// The session's settings and current time, as used to parse literals.
     pub session_snapshot: Arc<pg::SessionSnapshot>,
+    /// The memory of the plan that came out of it, and of the settings, in bytes.
+    pub bytes: usize,
+    /// Counts that memory while prepared statements hold it after the node's cache has let go of it.
+    charge_after_eviction: OnceLock<MemoryCharge>,
+}
+
+impl Analysis {
+    /// Creates the context of a plan that, with the settings, takes `bytes` of memory.
+    pub fn new(catalog: Arc<CatalogSnapshot>, session_snapshot: Arc<pg::SessionSnapshot>, bytes: usize) -> Self {
+        Analysis { catalog, session_snapshot, bytes, charge_after_eviction: OnceLock::new() }
+    }
 }
 
 /// The checks of foreign keys and deferrable constraints that a write statement needs.
@@ -314,5 +329,21 @@ impl StatementPlan {
     /// Returns whether this is COMMIT, ROLLBACK or ROLLBACK TO, which are allowed in a failed transaction.
     pub fn ends_transaction(&self) -> bool {
         matches!(&self.kind, PlanKind::Control(statement) if statement.ends_transaction())
+    }
+
+    /// Returns whether the statement is one with which a session or a database gives memory back.
+    pub fn frees_memory(&self) -> bool {
+        use ControlStatement::{Close, Deallocate, Discard, Unlisten};
+        match &self.kind {
+            PlanKind::Control(statement) => {
+                let is_rollback_to =
+                    matches!(**statement, ControlStatement::Transaction(TransactionControl::RollbackTo(_)));
+                statement.is_rollback()
+                    || is_rollback_to
+                    || matches!(**statement, Close(_) | Deallocate(_) | Discard(_) | Unlisten(_))
+            }
+            PlanKind::Define(tag) => tag.starts_with("DROP"),
+            _ => false,
+        }
     }
 }

@@ -355,7 +355,7 @@ impl Session {
         thread::note_ready_for_query();
         gateway::running::end();
         self.audit.rest();
-        self.backend.cancel.memory().end_statement();
+        self.settle_memory();
         self.backend.rests(state, self.gateway.now_us());
         status
     }

@@ -4,8 +4,13 @@
 //! process's limit. A resource group gets three quarters of what the other groups leave of that half. So however many
 //! groups are greedy, each leaves room for the next one, and a group that is alone can use most of it.
 //!
-//! Each bound has a reserve that only small charges get. So the holder that grows is refused before its neighbours are,
-//! and many small holders together are still bounded.
+//! ```text
+//!   a group's limit, or what the others leave   ├──── anybody ────┼─ small sessions ─┼─ short messages ─┤
+//!                                               0               12/16              14/16              15/16
+//! ```
+//!
+//! So the holder that grows is refused before its neighbours are, many small holders together are still bounded, and a
+//! refused session can still send the statement that frees its memory.
 
 use std::{
     sync::{
@@ -18,18 +23,16 @@ use std::{
 use catalog::error::{SqlError, SqlResult};
 use kv::Clock;
 
-use super::{GroupMemory, METER, Meter, STEP_BYTES, out_of_memory};
+use super::{GroupMemory, METER, out_of_memory, process};
 
-/// A charge of at most this many bytes may use the reserves.
-const SMALL_BYTES: usize = 1 << 20;
+/// A message or a session of at most this many bytes is small.
+pub(super) const SMALL_BYTES: usize = 1 << 20;
 /// How long [`MemoryCharge::resize`] waits for room, and how often it looks.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 const POLL_PAUSE: Duration = Duration::from_millis(20);
 
 /// The sum of all charges of the process, in bytes.
 static CHARGED_BYTES: AtomicUsize = AtomicUsize::new(0);
-/// By how many bytes charges have grown since the process was last found to have room.
-static UNMEASURED_BYTES: AtomicUsize = AtomicUsize::new(0);
 /// The group of all charges that belong to no tenant.
 static NO_TENANT: LazyLock<Arc<GroupMemory>> = LazyLock::new(GroupMemory::new);
 
@@ -38,11 +41,27 @@ pub fn charged_bytes() -> usize {
     CHARGED_BYTES.load(Relaxed)
 }
 
+/// How far a holder may fill a bound, in sixteenths of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Priority {
+    Large = 12,
+    SmallSession = 14,
+    ShortMessage = 15,
+}
+
+impl Priority {
+    pub(super) fn part_of(self, bound: usize) -> usize {
+        bound / 16 * self as usize
+    }
+}
+
 /// Counts bytes for the node and for a resource group, until it is dropped. The default belongs to no tenant.
 #[derive(Debug)]
 pub struct MemoryCharge {
     group: Arc<GroupMemory>,
     bytes: usize,
+    /// Whether the memory outlasts statements. Otherwise it is a request or an answer.
+    is_kept: bool,
 }
 
 impl Default for MemoryCharge {
@@ -52,15 +71,20 @@ impl Default for MemoryCharge {
 }
 
 impl MemoryCharge {
-    /// Creates an empty charge of `group`.
+    /// Creates an empty charge of `group`, for a request or an answer.
     pub fn of_group(group: Arc<GroupMemory>) -> Self {
-        MemoryCharge { group, bytes: 0 }
+        MemoryCharge { group, bytes: 0, is_kept: false }
+    }
+
+    /// Creates an empty charge of `group`, for memory that outlasts statements.
+    pub fn kept_by(group: Arc<GroupMemory>) -> Self {
+        MemoryCharge { group, bytes: 0, is_kept: true }
     }
 
     /// Creates another, empty charge of the same group.
     #[must_use]
     pub fn sibling(&self) -> Self {
-        MemoryCharge::of_group(Arc::clone(&self.group))
+        MemoryCharge { group: Arc::clone(&self.group), bytes: 0, is_kept: self.is_kept }
     }
 
     /// Returns the bytes that it counts.
@@ -71,7 +95,7 @@ impl MemoryCharge {
     /// Counts `bytes` in total, whatever the limits. For memory that exists already.
     pub fn set(&mut self, bytes: usize) {
         if bytes != self.bytes {
-            self.group.resize_charge(self.bytes, bytes);
+            self.group.resize_charge(self.is_kept, self.bytes, bytes);
             CHARGED_BYTES.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
             self.bytes = bytes;
         }
@@ -98,23 +122,55 @@ impl MemoryCharge {
 
     /// Returns whether `bytes` would fit if no other charge existed.
     pub fn could_hold(&self, bytes: usize) -> bool {
-        let fits_group = self.group.limit().is_none_or(|limit| bytes as u64 <= limit);
-        fits_group && METER.get().is_none_or(|meter| bytes <= share_of_group(meter.limit_bytes(), 0, false))
+        self.check_alone(bytes).is_ok()
+    }
+
+    /// Returns whether the group's charges, as they are, lie within its bounds. `is_small` grants the reserve of small
+    /// sessions.
+    pub fn is_within_bounds(&self, is_small: bool) -> bool {
+        check_bounds(&self.group, self.priority(is_small)).is_ok()
+    }
+
+    /// Fails with 53200 unless [`Self::is_within_bounds`].
+    pub fn check_bounds(&self, is_small: bool) -> SqlResult<()> {
+        check_bounds(&self.group, self.priority(is_small)).map_err(|shortage| shortage.refuse(&self.group))
+    }
+
+    fn priority(&self, is_small: bool) -> Priority {
+        match (is_small, self.is_kept) {
+            (false, _) => Priority::Large,
+            (true, true) => Priority::SmallSession,
+            (true, false) => Priority::ShortMessage,
+        }
+    }
+
+    fn check_alone(&self, bytes: usize) -> Result<(), Shortage> {
+        let priority = self.priority(bytes <= SMALL_BYTES);
+        if bytes > priority.part_of(self.group.limit_bytes()) {
+            return Err(Shortage::GroupLimit);
+        }
+        if bytes > priority.part_of(left_by_others(process::limit_bytes(), 0)) {
+            return Err(Shortage::Share);
+        }
+        Ok(())
     }
 
     fn grow_to(&mut self, bytes: usize) -> Result<(), Shortage> {
         let before = self.bytes;
-        if bytes > before && !self.could_hold(bytes) {
-            let exceeds_limit = self.group.limit().is_some_and(|limit| bytes as u64 > limit);
-            return Err(if exceeds_limit { Shortage::GroupLimit } else { Shortage::Share });
+        if bytes <= before {
+            self.set(bytes);
+            return Ok(());
         }
+        self.check_alone(bytes)?;
 
         // Counted first, so that charges which grow at the same time see each other.
         self.set(bytes);
-        if bytes <= before {
-            return Ok(());
+        let is_small = bytes <= SMALL_BYTES;
+        let mut checked = check_bounds(&self.group, self.priority(is_small));
+        if checked.is_ok() && !process::has_room(0, bytes - before, is_small) {
+            checked = Err(Shortage::Process);
         }
-        check_growth(&self.group, bytes - before, bytes <= SMALL_BYTES).inspect_err(|_| self.set(before))
+        checked.inspect_err(|_| self.set(before))
     }
 }
 
@@ -126,14 +182,14 @@ impl Drop for MemoryCharge {
 
 /// The bound that a charge would pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shortage {
+pub(super) enum Shortage {
     GroupLimit,
     Share,
     Process,
 }
 
 impl Shortage {
-    fn refuse(self, group: &GroupMemory) -> SqlError {
+    pub(super) fn refuse(self, group: &GroupMemory) -> SqlError {
         match self {
             Shortage::GroupLimit => group.refuse_at_limit(),
             Shortage::Share => group.refuse_at_share(),
@@ -142,37 +198,43 @@ impl Shortage {
     }
 }
 
-/// Checks the bounds after a charge of `group` has grown by `more` bytes, which are not allocated yet.
-fn check_growth(group: &GroupMemory, more: usize, is_small: bool) -> Result<(), Shortage> {
-    if !group.holds_charges(is_small) {
+/// Checks the charges of `group` against its limit and its share of the node.
+pub(super) fn check_bounds(group: &GroupMemory, priority: Priority) -> Result<(), Shortage> {
+    // Running statements do not count against small holders, because they end.
+    let fits_beside_statements = priority != Priority::Large || group.has_room_for(0);
+    if !group.charges_fit(group.limit_bytes(), priority) || !fits_beside_statements {
         return Err(Shortage::GroupLimit);
     }
+    if group.charges_fit(bound_on_node(group), priority) { Ok(()) } else { Err(Shortage::Share) }
+}
+
+/// Returns the bytes that the other groups leave to `group`.
+pub(super) fn bound_on_node(group: &GroupMemory) -> usize {
+    left_by_others(process::limit_bytes(), charged_bytes().saturating_sub(group.charged_bytes()))
+}
+
+/// Something is always left, because a catalog that exists already is counted however large it is.
+fn left_by_others(process_limit: usize, others: usize) -> usize {
+    let capacity = process_limit / 2;
+    capacity.saturating_sub(others).max(capacity / 16)
+}
+
+/// Returns whether the charges of the process take more than a quarter of its limit.
+pub fn are_charges_high() -> bool {
+    charged_bytes() > process::limit_bytes() / 4
+}
+
+/// Fails with 53200 if a database's catalog, of which `bytes` are loaded, may not be loaded further. A stored catalog
+/// has to open, so neither its group's limit nor its share counts while the process has memory.
+pub(super) fn check_room_for_catalog(bytes: usize) -> SqlResult<()> {
     let Some(meter) = METER.get() else { return Ok(()) };
-
-    let own_bytes = group.charged_bytes();
-    if own_bytes > share_of_group(meter.limit_bytes(), charged_bytes().saturating_sub(own_bytes), is_small) {
-        return Err(Shortage::Share);
+    let is_beyond_share = bytes.max(charged_bytes()) > Priority::Large.part_of(left_by_others(meter.limit_bytes(), 0));
+    if (is_beyond_share && meter.operator_headroom() < 0) || meter.lacks(0) {
+        return Err(out_of_memory()
+            .with_detail("The definitions of the database need more memory than this node has left.")
+            .with_hint("Try again later or on another node, or start the node with a higher --memory."));
     }
-    if process_has_room(*meter, more, is_small) { Ok(()) } else { Err(Shortage::Process) }
-}
-
-/// Returns the bytes that a group's charges may have, in a process with this `limit` whose other groups have `others`.
-fn share_of_group(limit: usize, others: usize, is_small: bool) -> usize {
-    let eighths = if is_small { 7 } else { 6 };
-    (limit / 2).saturating_sub(others) / 8 * eighths
-}
-
-/// To stay cheap, this measures the process only once per `STEP_BYTES` of growth, until it finds no room.
-fn process_has_room(meter: &dyn Meter, more: usize, is_small: bool) -> bool {
-    if UNMEASURED_BYTES.fetch_add(more, Relaxed) + more < STEP_BYTES as usize {
-        return true;
-    }
-
-    let has_room = !meter.lacks(more) || (is_small && meter.pressure(0).1 + more <= meter.limit_bytes());
-    if has_room {
-        UNMEASURED_BYTES.store(0, Relaxed);
-    }
-    has_room
+    Ok(())
 }
 
 #[cfg(test)]
@@ -185,7 +247,7 @@ mod tests {
     fn each_greedy_group_leaves_room_for_the_next() {
         let mut charged = 0;
         let shares = [(); 3].map(|()| {
-            let share = share_of_group(512 * MIB, charged, false);
+            let share = Priority::Large.part_of(left_by_others(512 * MIB, charged));
             charged += share;
             share / MIB
         });
@@ -196,15 +258,20 @@ mod tests {
     fn at_the_limit_of_a_group_only_small_charges_grow_until_the_reserve_is_used() {
         let group = GroupMemory::new();
         group.configure(Some(16 * MIB as u64), 100);
-        let mut large = MemoryCharge::of_group(Arc::clone(&group));
-        large.try_resize(14 * MIB).unwrap();
-        assert!(large.try_resize(14 * MIB + 1).is_err());
-        assert_eq!(large.bytes(), 14 * MIB);
+        let mut large = MemoryCharge::kept_by(Arc::clone(&group));
+        large.try_resize(12 * MIB).unwrap();
+        assert!(large.try_resize(12 * MIB + 1).is_err());
+        assert_eq!(large.bytes(), 12 * MIB);
 
         let mut small = [(); 3].map(|()| large.sibling());
         assert_eq!(small.each_mut().map(|charge| charge.try_resize(MIB).is_ok()), [true, true, false]);
 
-        drop((large, small));
+        // Nothing that is kept takes the room of short messages.
+        large.set(100 * MIB);
+        let mut messages = [(); 2].map(|()| MemoryCharge::of_group(Arc::clone(&group)));
+        assert_eq!(messages.each_mut().map(|charge| charge.try_resize(MIB).is_ok()), [true, false]);
+
+        drop((large, small, messages));
         assert_eq!(group.used_bytes(), 0);
     }
 }

@@ -1,12 +1,12 @@
 //! The memory and the temporary files of one resource group, which is a tenant, on one node.
 //!
-//! A group's memory is that of its large transactions ([`super::Account`]) and of its operators. Operators spill before
-//! they take half of the group's limit, so that the other half is left to what cannot spill.
+//! A group's memory is that of its transactions ([`super::Account`]), its charges and its operators. Operators spill
+//! before they take half of the group's limit, so that the other half is left to what cannot spill.
 
 use std::{
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -15,7 +15,7 @@ use catalog::error::{SqlError, SqlState};
 use kv::resource_group::DEFAULT_WEIGHT;
 use parking_lot::Mutex;
 
-use super::MemoryCharge;
+use super::charge::Priority;
 
 /// How long a demand that a group give up memory is valid. A statement that waits for the memory repeats it.
 const EVICTION_VALID_FOR: Duration = Duration::from_millis(200);
@@ -30,7 +30,9 @@ pub struct GroupMemory {
     limit: AtomicU64,
     weight: AtomicU32,
     transaction_bytes: AtomicU64,
-    charged_bytes: AtomicUsize,
+    unqueued_bytes: AtomicU64,
+    message_bytes: AtomicUsize,
+    kept_bytes: AtomicUsize,
     operator_bytes: AtomicU64,
     file_bytes: AtomicU64,
     refusals: AtomicU64,
@@ -47,7 +49,9 @@ impl GroupMemory {
             limit: AtomicU64::new(u64::MAX),
             weight: AtomicU32::new(DEFAULT_WEIGHT),
             transaction_bytes: AtomicU64::new(0),
-            charged_bytes: AtomicUsize::new(0),
+            unqueued_bytes: AtomicU64::new(0),
+            message_bytes: AtomicUsize::new(0),
+            kept_bytes: AtomicUsize::new(0),
             operator_bytes: AtomicU64::new(0),
             file_bytes: AtomicU64::new(0),
             refusals: AtomicU64::new(0),
@@ -74,27 +78,51 @@ impl GroupMemory {
         Some(self.limit.load(Relaxed)).filter(|limit| *limit != u64::MAX)
     }
 
-    /// Returns the memory of the group's large transactions, operators and charges.
+    /// Returns the memory of the group's transactions, operators and charges.
     pub fn used_bytes(&self) -> u64 {
         self.transaction_bytes.load(Relaxed) + self.operator_bytes.load(Relaxed) + self.charged_bytes() as u64
     }
 
     /// Returns the sum of the group's [`super::MemoryCharge`]s.
     pub fn charged_bytes(&self) -> usize {
-        self.charged_bytes.load(Relaxed)
+        self.message_bytes.load(Relaxed) + self.kept_bytes.load(Relaxed)
+    }
+
+    /// Returns `flaredb.memory_limit`, or `usize::MAX`.
+    pub(super) fn limit_bytes(&self) -> usize {
+        self.limit.load(Relaxed).try_into().unwrap_or(usize::MAX)
     }
 
     /// Records that one charge now has `after` bytes instead of `before`.
-    pub(super) fn resize_charge(&self, before: usize, after: usize) {
-        self.charged_bytes.fetch_add(after.wrapping_sub(before), Relaxed);
+    pub(super) fn resize_charge(&self, is_kept: bool, before: usize, after: usize) {
+        let sum = if is_kept { &self.kept_bytes } else { &self.message_bytes };
+        sum.fetch_add(after.wrapping_sub(before), Relaxed);
     }
 
-    /// Returns whether the group's limit allows the charges that it has. The last eighth is for small ones. Statements
-    /// do not count against those, because they end.
-    pub(super) fn holds_charges(&self, is_small: bool) -> bool {
-        let limit = self.limit.load(Relaxed);
-        let charged_bytes = self.charged_bytes() as u64;
-        if is_small { charged_bytes <= limit } else { charged_bytes <= limit / 8 * 7 && self.used_bytes() <= limit }
+    /// Returns whether the group's charges lie within the part of `bound` that `priority` may fill.
+    pub(super) fn charges_fit(&self, bound: usize, priority: Priority) -> bool {
+        let bytes = match priority {
+            Priority::ShortMessage => self.message_bytes.load(Relaxed) + self.kept_bytes_within(bound),
+            Priority::Large | Priority::SmallSession => self.charged_bytes(),
+        };
+        bytes <= priority.part_of(bound)
+    }
+
+    /// A catalog may be larger than `bound`, for example after the limit was lowered. Its group must still be able to
+    /// send and run statements.
+    fn kept_bytes_within(&self, bound: usize) -> usize {
+        self.kept_bytes.load(Relaxed).min(Priority::SmallSession.part_of(bound))
+    }
+
+    /// Returns the memory of the group's small transactions, and what the others held when they last waited for their
+    /// clients. Neither waiting in the queue nor an eviction frees it.
+    pub(super) fn unqueued_bytes(&self) -> usize {
+        self.unqueued_bytes.load(Relaxed) as usize
+    }
+
+    /// Records that one transaction now has `after` of the [`Self::unqueued_bytes`] instead of `before`.
+    pub(super) fn resize_unqueued(&self, before: u64, after: u64) {
+        self.unqueued_bytes.fetch_add(after.wrapping_sub(before), Relaxed);
     }
 
     /// Returns the size of the group's open temporary files.
@@ -129,15 +157,21 @@ impl GroupMemory {
     }
 
     pub(super) fn has_room_for(&self, more: usize) -> bool {
-        self.used_bytes().saturating_add(more as u64) <= self.limit.load(Relaxed)
+        self.excess_after(more) == 0
+    }
+
+    /// Returns by how many bytes the group would exceed its limit if it took `more`.
+    pub(super) fn excess_after(&self, more: usize) -> usize {
+        let limit = self.limit_bytes();
+        let of_statements = (self.transaction_bytes.load(Relaxed) + self.operator_bytes.load(Relaxed)) as usize;
+        let used = of_statements + self.message_bytes.load(Relaxed) + self.kept_bytes_within(limit);
+        used.saturating_add(more).saturating_sub(limit)
     }
 
     /// Counts a refusal at the group's limit, and returns its error (53200).
     pub(super) fn refuse_at_limit(&self) -> SqlError {
         let limit_kb = self.limit.load(Relaxed) >> 10;
-        self.refuse(format!(
-            "The statements of this database or role would exceed flaredb.memory_limit ({limit_kb}kB)."
-        ))
+        self.refuse(format!("This database or role would exceed flaredb.memory_limit ({limit_kb}kB)."))
     }
 
     /// Counts a refusal at the group's share of the node's charges, and returns its error (53200).
@@ -182,35 +216,6 @@ impl GroupMemory {
         let valid_until = self.evict_until.lock().take()?;
         let detail = "This node has no memory left, and this database or role is furthest above its share.";
         (now < valid_until).then(|| self.refuse(detail.to_owned()))
-    }
-}
-
-/// The memory of one session of a resource group.
-#[derive(Debug)]
-pub struct SessionMemory {
-    pub(crate) group: Arc<GroupMemory>,
-    /// The bytes that the open transaction has allocated and not freed; at least 0.
-    net_bytes: AtomicI64,
-}
-
-impl SessionMemory {
-    /// Creates the record of a new session of `group`.
-    pub fn new(group: Arc<GroupMemory>) -> Arc<Self> {
-        Arc::new(SessionMemory { group, net_bytes: AtomicI64::new(0) })
-    }
-
-    /// Returns an empty charge of the session's group.
-    pub fn charge(&self) -> MemoryCharge {
-        MemoryCharge::of_group(Arc::clone(&self.group))
-    }
-
-    pub(crate) fn net_bytes(&self) -> i64 {
-        self.net_bytes.load(Relaxed)
-    }
-
-    /// One thread uses a session at a time, so a read and this write need not be atomic together.
-    pub(crate) fn set_net_bytes(&self, bytes: i64) {
-        self.net_bytes.store(bytes.max(0), Relaxed);
     }
 }
 

@@ -18,12 +18,14 @@ use super::{
 };
 use crate::{
     counters::{Counter, Counters},
-    memory::{self, MemoryCharge, OperatorMemory, SessionMemory},
+    memory::{self, KeptMemory, MemoryCharge, OperatorMemory, SessionMemory},
 };
 
 /// The memory, in bytes, that each query operator may use without reserving it from the shared pool. So an operator can
 /// always make progress, and a short statement never touches the pool. Reservations also grow in steps of this size.
 const FLOOR_BYTES: usize = 256 << 10;
+/// That memory counts for the operator's session in steps of this many bytes.
+const FLOOR_STEP_BYTES: usize = 4 << 10;
 /// An operator's unreserved memory is also limited to the pool's size divided by this number. Otherwise operators would
 /// never spill to disk in tests, which use tiny pools.
 const FLOORS_IN_POOL: usize = 16;
@@ -218,6 +220,7 @@ impl SpillSpace {
             guaranteed_bytes: self.0.guaranteed_bytes,
             granted_bytes: 0,
             used_memory: OperatorMemory::default(),
+            floor_memory: KeptMemory::default(),
         }
     }
 
@@ -281,6 +284,8 @@ pub struct Reservation {
     /// The bytes that this reservation has taken from the pool. Its holder may use `guaranteed_bytes` beyond this.
     granted_bytes: usize,
     used_memory: OperatorMemory,
+    /// What is used of `guaranteed_bytes`. A session can have any number of cursors, each with its operators.
+    floor_memory: KeptMemory,
 }
 
 impl Reservation {
@@ -291,6 +296,7 @@ impl Reservation {
     #[inline]
     pub fn try_resize(&mut self, bytes: usize) -> bool {
         self.used_memory.set(bytes);
+        self.floor_memory.set(bytes.min(self.guaranteed_bytes) / FLOOR_STEP_BYTES * FLOOR_STEP_BYTES);
         let needed = bytes.saturating_sub(self.guaranteed_bytes);
         (needed <= self.granted_bytes && self.granted_bytes - needed < self.guaranteed_bytes)
             || self.resize_grant(needed)

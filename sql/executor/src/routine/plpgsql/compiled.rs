@@ -18,6 +18,7 @@ use pg::{
     parsed::not_yet,
 };
 use plpgsql::{Options, Program, Signature, VariableConflict, VariableId};
+use table::memory::{Allocated, KeptMemory};
 
 use super::{
     parse::{self as parser, DeclaredTypes},
@@ -86,6 +87,8 @@ pub(super) struct CompiledFunction {
     trigger_row_shape: RefCell<Option<Rc<RowShape>>>,
     /// The last argument of [`CompiledFunction::is_domain_and_element_oid`], with its result.
     cached_domain_and_element_type: Cell<(u32, (bool, u32))>,
+    /// Counts `program`. The queries count themselves.
+    _memory: KeptMemory,
 }
 
 /// Returns the value of one of PL/pgSQL's boolean settings.
@@ -191,6 +194,7 @@ impl CompiledFunction {
     fn parse(frame: &CallFrame<'_>, source: &str, signature: &Signature, checks_syntax: bool) -> Result<Self> {
         let runtime = frame.expression_runtime();
         runtime.activate();
+        let allocated = Allocated::from_now();
         let parsed = parser::parse_body(source, signature, runtime.catalog(), &frame.session_snapshot(), checks_syntax);
         let (program, declared_types) = parsed.map_err(|error| with_internal_query(error, source))?;
 
@@ -211,6 +215,7 @@ impl CompiledFunction {
             trigger_row_shape: RefCell::default(),
             cached_domain_and_element_type: Cell::default(),
             program,
+            _memory: KeptMemory::new(allocated.bytes()),
         })
     }
 

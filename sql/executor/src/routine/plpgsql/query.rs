@@ -22,6 +22,7 @@ use pg::{
     xmin_flow::Taint,
 };
 use plpgsql::{Command, CommandKind, Destination, Outcome, Sql, SqlMode, StackEntry, Step, Target, VariableId};
+use table::memory::{Allocated, KeptMemory};
 
 use super::{
     FunctionCall,
@@ -75,6 +76,7 @@ pub(super) struct AnalysedQuery {
     command_tag: &'static str,
     /// For CALL, the name of each output parameter, and the number of the parameter that is its argument or else 0.
     call_output_parameters: Vec<(String, usize)>,
+    _memory: KeptMemory,
 }
 
 impl AnalysedQuery {
@@ -87,6 +89,7 @@ impl AnalysedQuery {
         is_dynamic: bool,
         rewrite: impl FnOnce(&mut Query),
     ) -> Result<Self> {
+        let allocated = Allocated::from_now();
         let (query, outputs) = match parsed.node() {
             Node::CallStmt(call) => {
                 let (call, outputs) = analyzer.procedure_call(call)?;
@@ -137,6 +140,7 @@ impl AnalysedQuery {
             reads_catalog,
             command_tag: tag,
             call_output_parameters: call_outputs,
+            _memory: KeptMemory::new(allocated.bytes()),
         })
     }
 

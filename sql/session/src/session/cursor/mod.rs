@@ -27,6 +27,7 @@ use super::{
             CommandTag, CursorHoldState, CursorOptions, Portal, PortalState, PreparedStatement, RowSource,
             RunningStatement,
         },
+        statement_memory::parse_tree_bytes,
     },
     query::{RunningQuery, query_portal::ExecutorRowSource},
 };
@@ -65,7 +66,8 @@ impl Session {
             Command::Sql(_, parsed) => Command::Rows(Some(Arc::clone(parsed))),
             other => other.clone(),
         };
-        let prepared = self.preparer().analyze_and_plan_command(cursor.query.clone(), command, types)?;
+        let mut prepared = self.preparer().analyze_and_plan_command(cursor.query.clone(), command, types)?;
+        prepared.memory.source_bytes += parse_tree_bytes(&cursor.query);
         self.preparer().queue_analysis_notices(&prepared, cursor.query_at as u32);
 
         // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
@@ -80,7 +82,7 @@ impl Session {
         };
 
         portal.progress = PortalState::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
-        self.portals.insert(cursor.name.clone(), portal);
+        self.portals.bind(&cursor.name, portal)?;
         // The statement's transaction ends with it, so the cursor's rows must be stored now.
         if single {
             thread::block_on(self.persist_holdable_cursors())??;
@@ -127,8 +129,7 @@ impl Session {
             savepoints: self.transaction.savepoint_count(),
             ..Portal::new(prepared, Vec::new())
         };
-        self.portals.insert(name, portal);
-        Ok(())
+        self.portals.bind(&name, portal)
     }
 
     /// Runs `work` on the named portal, and first starts the portal if it has only been bound. After an error the

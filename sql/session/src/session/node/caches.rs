@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 
 use crate::session::node::SqlNode;
 
-/// How often the task looks for a catalog change, and evicts what it has dropped.
+/// How often the task looks for a catalog change, evicts what it has dropped, and charges the catalogs.
 const CATALOG_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of polls between two evictions of unused entries. An entry that is used every 10 s is never evicted.
 const POLLS_BETWEEN_EVICTION_PASSES: u32 = 40;
@@ -44,7 +44,10 @@ impl SqlNode {
                 let Some(node) = node.upgrade() else { return };
 
                 let newest = node.gateway.known_catalog().version;
-                let has_unloaded = node.gateway.leased_catalog().is_ok_and(|catalog| catalog.evict_idle());
+                let has_unloaded = node.gateway.leased_catalog().is_ok_and(|catalog| {
+                    if table::memory::are_charges_high() { catalog.evict_idle_or_large() } else { catalog.evict_idle() }
+                });
+                node.gateway.charge_catalogs();
                 if newest != version || has_unloaded {
                     version = newest;
                     polls_left = EVICTION_PASSES_AFTER_DDL * POLLS_BETWEEN_EVICTION_PASSES;
@@ -72,6 +75,12 @@ impl SqlNode {
         self.gateway.seen_catalogs().evict_databases(&is_unloaded);
         table::descriptor_cache::evict_dropped(leased);
         catalog::user_types::evict_dropped();
+    }
+
+    /// Evicts the cache entries that may hold older versions of a database's catalog.
+    pub(crate) fn evict_database(&self, database: u32) {
+        self.planner.evict_databases(&|id| id == database);
+        self.gateway.seen_catalogs().evict_databases(&|id| id == database);
     }
 
     /// Evicts the cache entries that were not used since the previous call. Entries that hold others go first.

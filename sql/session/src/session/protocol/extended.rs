@@ -28,6 +28,7 @@ impl Session {
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
         gateway::running::end();
+        self.backend.resources.memory().enter();
         let sql = &*self.accept_text(sql)?;
         self.await_database_unless(|session| session.is_rollback_text(sql)).await?;
         let prepared = self.preparer().prepare(sql, param_oids);

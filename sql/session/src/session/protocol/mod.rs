@@ -14,4 +14,5 @@ mod preparer;
 pub(super) mod revalidate;
 pub(super) mod simple;
 mod statement_log;
+pub(super) mod statement_memory;
 pub(super) mod step;

@@ -10,8 +10,12 @@ use catalog::{
     types::{Datum, Format, PgType},
 };
 use syntax::Command;
+use table::memory::KeptMemory;
 
-use super::step::{RowBatch, RowShape, Step};
+use super::{
+    statement_memory::StatementMemory,
+    step::{RowBatch, RowShape, Step},
+};
 use crate::{
     field::Field,
     keyplan::{by_index::IndexRead, run::RangeScan},
@@ -50,12 +54,14 @@ pub(crate) struct PreparedStatement {
     pub utility: Option<Arc<dyn UtilityStatement>>,
     /// The result of [`PreparedStatement::query_id`], once somebody has needed it.
     pub query_id: OnceLock<i64>,
+    pub memory: StatementMemory,
 }
 
 impl PreparedStatement {
     /// Creates an unnamed prepared statement from an existing plan, without parsing its text.
     pub(crate) fn new(sql: String, plan: Arc<StatementPlan>) -> Self {
         PreparedStatement {
+            memory: StatementMemory::of_text(&sql),
             sql,
             command: Command::Empty,
             declared: Vec::new(),
@@ -114,6 +120,8 @@ pub(crate) struct Portal {
     pub counted_run: Option<StatementStatsRecorder>,
     /// The number of savepoints that existed when the portal started. ROLLBACK TO any of them closes the portal.
     pub savepoints: usize,
+    /// Empty unless the portal has a name.
+    pub memory: KeptMemory,
 }
 
 /// What the consumer of a portal does with its result.
@@ -184,6 +192,7 @@ impl Portal {
             resumed_rows: None,
             counted_run: None,
             savepoints: 0,
+            memory: KeptMemory::default(),
         }
     }
 

@@ -9,7 +9,6 @@ use catalog::{
 use executor::plan_cache::CachedQuery;
 use pg::Value;
 use syntax::Command;
-use table::memory::check_room_to_keep;
 
 use super::portal::{CursorHoldState, Portal, PortalState};
 use crate::session::{cursor::no_cursor_error, query::query_portal::ExecutorRowSource};
@@ -33,7 +32,7 @@ impl Portals {
         self.0.iter()
     }
 
-    /// Stores a portal whose name is known to be free, or that was taken out to run.
+    /// Stores a portal that was taken out to run.
     pub fn insert(&mut self, name: String, portal: Portal) {
         self.0.insert(name, portal);
     }
@@ -55,10 +54,11 @@ impl Portals {
         self.0.retain(|name, _| names.contains(name));
     }
 
-    /// Stores the portal of a Bind message, which replaces only the unnamed one. Fails with 42P03 or 53200.
-    pub fn bind(&mut self, name: &str, portal: Portal) -> SqlResult<()> {
+    /// Stores a new portal or cursor, which replaces only the unnamed one. Fails with 42P03 or 53200.
+    pub fn bind(&mut self, name: &str, mut portal: Portal) -> SqlResult<()> {
         if !name.is_empty() {
             self.check_new_name(name)?;
+            portal.keep(name)?;
         }
         self.0.insert(name.to_owned(), portal);
         Ok(())
@@ -121,12 +121,12 @@ impl Portals {
         Ok(())
     }
 
-    /// Fails with 42P03 if the name is taken, and with 53200 if the node has no memory for another portal.
+    /// Fails with 42P03 if the name is taken.
     pub fn check_new_name(&self, name: &str) -> SqlResult<()> {
         if self.0.contains_key(name) {
             return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
-        check_room_to_keep(self.0.len())
+        Ok(())
     }
 
     /// Pins or unpins the cursor of a PL/pgSQL FOR loop. A pinned cursor cannot be closed, and survives a COMMIT.

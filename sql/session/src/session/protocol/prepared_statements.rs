@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use syntax::Command;
-use table::memory::check_room_to_keep;
 
 use super::portal::PreparedStatement;
 use crate::{
@@ -41,16 +40,17 @@ impl PreparedStatements {
         prepared: PreparedStatement,
         source: impl FnOnce() -> StatementOrCursorMetadata,
     ) -> SqlResult<()> {
-        if !name.is_empty() {
-            if self.0.contains_key(name) {
-                let message = format!("prepared statement \"{name}\" already exists");
-                return Err(SqlError::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
-            }
-            check_room_to_keep(self.0.len())?;
+        if name.is_empty() {
+            self.0.remove(name);
+        } else if self.0.contains_key(name) {
+            let message = format!("prepared statement \"{name}\" already exists");
+            return Err(SqlError::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
         }
 
         let named = (!name.is_empty()).then(source);
-        self.0.insert(name.to_owned(), Arc::new(PreparedStatement { named, ..prepared }));
+        let mut prepared = PreparedStatement { named, ..prepared };
+        prepared.keep(name)?;
+        self.0.insert(name.to_owned(), Arc::new(prepared));
         Ok(())
     }
 

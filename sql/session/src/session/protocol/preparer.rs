@@ -8,10 +8,12 @@ use catalog::{
 };
 use pg::control::ControlStatement;
 use syntax::{Command, InnerStatement, PrepareStatement};
+use table::memory::Allocated;
 
 use super::{
     portal::{Portal, PreparedStatement, RunningStatement},
     simple::trim_statement,
+    statement_memory::{StatementMemory, parse_tree_bytes},
 };
 use crate::{
     field::Field,
@@ -52,8 +54,11 @@ impl StatementPreparer<'_> {
         if syntax::split(sql).len() > 1 {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
         }
+        let allocated = Allocated::from_now();
         let classified = utility::parse_and_classify(sql, &self.access.backend.database.name)?;
-        let prepared = self.prepare_parsed_statement(sql.to_owned(), classified, declared.clone())?;
+        let tree_bytes = allocated.bytes();
+        let mut prepared = self.prepare_parsed_statement(sql.to_owned(), classified, declared.clone())?;
+        prepared.memory.source_bytes += tree_bytes;
         self.queue_analysis_notices(&prepared, 0);
 
         // Offer the plan to the node's cache, for other sessions that parse the same text.
@@ -100,7 +105,8 @@ impl StatementPreparer<'_> {
         let message_offset = outer.message_offset;
         let prepared = prepared.map_err(|error| error.shifted(*at))?;
         self.queue_analysis_notices(&prepared, message_offset + *at);
-        let prepared = PreparedStatement { sql_offset: message_offset + *at, ..prepared };
+        let mut prepared = PreparedStatement { sql_offset: message_offset + *at, ..prepared };
+        prepared.memory.source_bytes += parse_tree_bytes(sql);
         self.statements
             .add(&prepare.name, prepared, || StatementOrCursorMetadata::new(&message, true, self.access.gateway))?;
         Ok(RunningStatement::new_completed("PREPARE"))
@@ -139,7 +145,9 @@ impl StatementPreparer<'_> {
         let catalog = self.access.snapshot();
         let session_snapshot = self.access.view().shared_session_snapshot_in(Arc::clone(&catalog));
         let options = PlanOptions { declared: &declared, session_snapshot: &session_snapshot };
+        let allocated = Allocated::from_now();
         let plan = self.node.planner.plan(&sql, &command, &catalog, options);
+        let plan_bytes = allocated.bytes();
 
         // In a failed transaction, 25P02 takes precedence over any planning error.
         if !plan.as_ref().is_ok_and(|plan| plan.ends_transaction() || matches!(plan.kind, PlanKind::Empty)) {
@@ -157,8 +165,10 @@ impl StatementPreparer<'_> {
         // Treat the inferred parameter types as declared, so that replanning keeps them.
         let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
         let plan = Arc::new(plan);
-        let analysis = Some(Arc::new(Analysis { catalog, session_snapshot }));
-        Ok(PreparedStatement { command, declared, analysis, ..PreparedStatement::new(sql, plan) })
+        let settings = self.access.settings;
+        let analysis = Some(Arc::new(Analysis::new(catalog, session_snapshot, plan_bytes + settings.memory().bytes())));
+        let memory = StatementMemory::new(sql.len(), plan_bytes, settings);
+        Ok(PreparedStatement { command, declared, analysis, memory, ..PreparedStatement::new(sql, plan) })
     }
 
     /// Queues the warnings of a statement's analysis for the client. `offset` is the number of characters before the

@@ -16,6 +16,7 @@ use catalog::{
     snapshot::SearchPathAndRole,
 };
 use syntax::{Command, parse_one};
+use table::memory::Allocated;
 
 use super::portal::{Portal, PortalResultDelivery, PreparedStatement, no_statement_error};
 use crate::{
@@ -50,7 +51,7 @@ fn has_same_path(prepared: &PreparedStatement, catalog: &CatalogSnapshot) -> boo
 /// After ALTER TYPE … RENAME VALUE, returns a prepared statement's text with the new enum labels in its literals.
 /// Returns `None` if no label was renamed, or if the statement must be reanalysed anyway.
 fn sql_with_renamed_enum_labels(prepared: &PreparedStatement, catalog: &CatalogSnapshot) -> Option<String> {
-    let Analysis { catalog: before, session_snapshot } = &**prepared.analysis.as_ref()?;
+    let Analysis { catalog: before, session_snapshot, .. } = &**prepared.analysis.as_ref()?;
     if pg::Catalog::type_generation(&**before) == pg::Catalog::type_generation(catalog)
         || catalog.keeps_objects_of(before, pg::ObjectKind::Type)
         || catalog.invalidates_beside_labels(before, prepared.plan.dependencies())
@@ -186,9 +187,8 @@ impl StatementPreparer<'_> {
         let is_valid =
             |analysis: &Arc<Analysis>| renamed_sql.is_some() || !snapshot.invalidates(&analysis.catalog, &dependencies);
         let valid_analysis = prepared.analysis.clone().filter(|_| prepared.plan.as_of.is_none()).filter(is_valid);
-        let analysis = valid_analysis.unwrap_or_else(|| {
-            Arc::new(Analysis { catalog: Arc::clone(&snapshot), session_snapshot: Arc::new(current_session.clone()) })
-        });
+        let analysis = valid_analysis
+            .unwrap_or_else(|| Arc::new(Analysis::new(Arc::clone(&snapshot), Arc::new(current_session.clone()), 0)));
 
         // While the first analysis holds, an object that has appeared earlier on the search path must not shadow one
         // that the statement uses.
@@ -198,6 +198,7 @@ impl StatementPreparer<'_> {
             pg::SessionSnapshot { user: current_session.user, ..(*analysis.session_snapshot).clone() };
         let options = PlanOptions { declared: &prepared.declared, session_snapshot: &session_snapshot };
         let (sql, command) = without_as_of(prepared);
+        let allocated = Allocated::from_now();
         let plan = match &renamed_sql {
             Some(sql) => self.node.planner.analyze(sql, &catalog, options),
             None => self.node.planner.plan(sql, command, &catalog, options),
@@ -211,9 +212,14 @@ impl StatementPreparer<'_> {
             return Err(SqlError::result_type_changed());
         }
 
+        let memory = prepared.memory.replanned(allocated.bytes(), self.access.settings)?;
         let plan = Arc::new(StatementPlan { version, as_of: prepared.plan.as_of.clone(), ..plan });
-        let replanned =
-            Arc::new(PreparedStatement { plan, analysis: Some(analysis), ..PreparedStatement::clone(prepared) });
+        let replanned = Arc::new(PreparedStatement {
+            plan,
+            analysis: Some(analysis),
+            memory,
+            ..PreparedStatement::clone(prepared)
+        });
         self.statements.replace(prepared, &replanned);
         Ok(replanned)
     }

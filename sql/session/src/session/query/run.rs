@@ -158,7 +158,7 @@ impl Session {
         if self.transaction.has_outdated_settings && needs_catalog_lease(portal) {
             Box::pin(self.await_current_settings()).await?;
         }
-        if let Some(wait) = self.admit_statement(&portal.plan) {
+        if let Some(wait) = self.admit_statement(portal) {
             wait.await?;
         }
 

@@ -155,6 +155,10 @@ impl SettingsEditor<'_> {
 
     /// Changes a setting without a check of the user's privilege.
     pub fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
+        if let Some(value) = value {
+            self.settings.check_room_for(name, value)?;
+        }
+
         let of_identity = as_role_setting_name(name);
         // Save the old values first, so that a rollback can restore them.
         self.transaction.save_settings_for_rollback(self.settings);
@@ -168,6 +172,7 @@ impl SettingsEditor<'_> {
             (None, None) => Vec::from_iter(self.settings.reset(name)?),
         };
 
+        self.settings.count_memory();
         self.outbox.add_parameter_changes(changes);
         self.transaction.update_timeout_timer(self.settings, self.gateway, self.backend);
         // Names may resolve differently under another role or search path.

@@ -9,6 +9,7 @@ mod editor;
 pub(super) mod identity;
 mod ignored_settings;
 pub(super) mod log_settings;
+mod memory;
 mod quota_settings;
 mod schema_listing;
 mod session_relay;
@@ -384,6 +385,7 @@ pub struct Settings {
     steering: Steering,
     /// `temp_file_limit` in bytes; `None` for no limit.
     pub(super) temp_file_limit: Option<u64>,
+    counted: memory::CountedValues,
 }
 
 /// The functions whose calls are counted: the values of `track_functions`.
@@ -608,6 +610,7 @@ impl Default for Settings {
             is_plpgsql_prefix_reserved: false,
             steering: Steering::default(),
             temp_file_limit: None,
+            counted: memory::CountedValues::default(),
         }
     }
 }
@@ -865,10 +868,6 @@ impl Settings {
                 Ok(None)
             }
             SettingLocation::Custom(key) => {
-                if !self.values.custom.contains_key(&key) {
-                    table::memory::check_room_to_keep(self.values.custom.len())?;
-                }
-
                 let is_choice = |choice: &&str| value.eq_ignore_ascii_case(choice);
                 if key == VARIABLE_CONFLICT_SETTING
                     && !["", "error", "use_variable", "use_column"].iter().any(is_choice)

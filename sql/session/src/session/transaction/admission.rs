@@ -4,10 +4,11 @@ use catalog::error::SqlResult;
 use futures::future::BoxFuture;
 use gateway::thread;
 use pg::control::{ControlStatement, TransactionControl};
+use table::memory::MemoryUse;
 
 use crate::{
     plan::{PlanKind, StatementPlan},
-    session::{Session, SessionView, transaction::TransactionState},
+    session::{Session, SessionView, protocol::portal::Portal, transaction::TransactionState},
 };
 
 impl Session {
@@ -16,32 +17,50 @@ impl Session {
         self.backend.resources.spill_quota().set_temp_file_limit(self.settings.temp_file_limit);
     }
 
-    /// Charges the session's group for the statement of `plan`, which is about to start. Returns what it must wait for,
+    /// Charges the session's group for the statement of `portal`, which is about to start. Returns what it must wait for,
     /// which is nearly always nothing. The wait fails if the statement is cancelled or times out.
-    pub(crate) fn admit_statement(&self, plan: &StatementPlan) -> Option<BoxFuture<'static, SqlResult<()>>> {
+    pub(crate) fn admit_statement(&self, portal: &Portal) -> Option<BoxFuture<'static, SqlResult<()>>> {
         let resources = &self.backend.resources;
         resources.charge_task();
         self.apply_temp_file_limit();
+
+        let is_idle = matches!(self.transaction.state, TransactionState::Idle);
+        let account = self.backend.cancel.memory();
+        if !self.transaction.is_in_function() {
+            account.begin_statement(memory_use_of(portal), !is_idle);
+        }
+
+        let plan = &*portal.plan;
         if releases_locks(plan) || self.backend.is_internal() {
             return None;
         }
 
-        let is_idle = matches!(self.transaction.state, TransactionState::Idle);
         let is_read = matches!(plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) && !plan.writes;
         let size_wait = if resources.has_size_limit() { self.view().refresh_database_size() } else { None };
         let size_wait = size_wait.filter(|_| is_idle && !is_read);
 
         let may_hold_locks = || !is_idle || self.backend.advisory.holds_any();
         let cpu_wait = resources.cpu_wait(self.gateway.config(), &self.backend.cancel, may_hold_locks);
-        if size_wait.is_none() && cpu_wait.is_none() {
+        if size_wait.is_none() && cpu_wait.is_none() && !account.is_due(0) {
             return None;
         }
+
+        // The guard waits for memory first.
         Some(Box::pin(self.guard().run(async move {
             for wait in [size_wait, cpu_wait].into_iter().flatten() {
                 wait.await;
             }
             Ok(())
         })))
+    }
+
+    /// Counts what the session keeps while it waits for its client. Empties its caches if that is too much.
+    pub(crate) fn settle_memory(&mut self) {
+        self.settings.count_memory();
+        if self.backend.resources.memory().keeps_too_much() && thread::is_dedicated() {
+            pg::clear_function_cache();
+        }
+        self.backend.cancel.memory().rest(!matches!(self.transaction.state, TransactionState::Idle));
     }
 
     /// Makes a COPY FROM take turns for the CPU like any long statement, while its group is above its share. Otherwise
@@ -76,6 +95,17 @@ impl SessionView<'_> {
             Vec::from_iter(snapshot.tables_in_schema(&self.temporary_schema()).iter().map(|table| table.storage_id))
         };
         self.backend.resources.refresh_database_size(self.gateway.config(), catalog, temporary_storage_ids)
+    }
+}
+
+fn memory_use_of(portal: &Portal) -> MemoryUse {
+    let utility = portal.prepared.utility.as_ref();
+    match portal.plan.kind {
+        _ if portal.plan.frees_memory() => MemoryUse::Frees,
+        PlanKind::Copy(_) | PlanKind::CreateAs(_) | PlanKind::Define(_) => MemoryUse::HandsOff,
+        // That is all but SET and the like.
+        PlanKind::Utility if utility.is_some_and(|statement| statement.needs_thread()) => MemoryUse::HandsOff,
+        _ => MemoryUse::Ordinary,
     }
 }
 

@@ -27,7 +27,9 @@ use ddl::{
 use futures::{FutureExt, future::BoxFuture};
 use table::write::Isolation;
 
-use super::{access::apply_access_control_change, subscription::apply_subscription_change};
+use super::{
+    access::apply_access_control_change, catalog_memory::CatalogSize, subscription::apply_subscription_change,
+};
 use crate::session::transaction::FirstSnapshot;
 use crate::session::{
     Session, TransactionAccess,
@@ -261,6 +263,7 @@ impl Session {
         Arc::make_mut(&mut pending.catalog).search(searched);
         pending.session_snapshot = Arc::new(self.view().session_snapshot());
         let before = Arc::clone(&pending.catalog);
+        let size_before = CatalogSize::of(&before);
         statement.authorize(&before)?;
         if let SchemaStatement::Ddl(ddl, _) = statement {
             check_no_other_temporary_relations(ddl, &before, &self.backend.sequences)?;
@@ -280,6 +283,7 @@ impl Session {
         let checked = applied.and_then(|tag| {
             ddl::table::typed_table::check_types(&before, &pending)?;
             object::check_changed(&before, &pending)?;
+            self.check_catalog_memory(size_before, &pending, tag)?;
             Ok(tag)
         });
         // A failed statement may already have registered a changed type, so restore the old type definitions.

@@ -6,7 +6,7 @@ use catalog::{
     error::SqlResult,
     types::{Datum, FormatSettings, PgType},
 };
-use gateway::notification::Change;
+use gateway::{notification::Change, notify};
 use pg::control::{ControlStatement, DiscardTarget};
 
 use crate::{
@@ -127,7 +127,11 @@ impl TransactionAccess<'_> {
     /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
     fn queue_listen_change(&mut self, change: Change) -> SqlResult<()> {
         self.get_or_begin_transaction()?;
-        self.backend.pending.lock().change(change);
+        let mut pending = self.backend.pending.lock();
+        if matches!(change, Change::Listen(_)) {
+            notify::check_room_for_channels(pending.change_count() + 1)?;
+        }
+        pending.change(change);
         Ok(())
     }
 }

@@ -62,7 +62,7 @@ impl UtilityStatement for DatabaseStatement {
                 DatabaseStatement::Drop { name, force, .. } => {
                     session.transaction().slot_access().check_no_active_slots(name).await?;
                     if let Ok(database) = session.snapshot().database(name) {
-                        subscription::check_none(&*session.catalog.load(database.id).await?, name)?;
+                        subscription::check_none(&*session.gateway.catalog_for_drop(database.id).await?, name)?;
                     }
                     wait_until_database_unused(&session.view(), name, *force).await?;
                 }

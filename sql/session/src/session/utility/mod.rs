@@ -4,6 +4,7 @@
 mod access;
 mod branch;
 mod branch_rights;
+mod catalog_memory;
 pub(super) mod command;
 pub(super) mod control;
 mod cron;

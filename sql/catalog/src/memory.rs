@@ -1,0 +1,129 @@
+//! What the catalog of a database takes in memory. Pure logic, without I/O.
+//!
+//! The size of a descriptor is an estimate that follows from its record alone. It includes what is derived on first
+//! use, such as parse trees. So every node comes to the same sum, also after a restart, and no later use can outgrow
+//! what DDL was allowed to create.
+//!
+//! Each version of a descriptor is counted for as long as any snapshot has it: the newest, that of a transaction, of a
+//! session's temporary objects, of the past, or an old one that a plan holds.
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+use pg::ObjectKind;
+
+use crate::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, descriptor::record, error::SqlResult};
+
+/// A descriptor without its texts: its entries in the snapshot's maps, its owner, and the rows derived from it.
+const OBJECT_BYTES: usize = 1_500;
+const TABLE_BYTES: usize = 4_000;
+pub(crate) const SEQUENCE_BYTES: usize = 1_500;
+/// A column in its descriptor and in the rows derived from that.
+const COLUMN_BYTES: usize = 400;
+/// A catalog of up to this size is loaded however full the node is, so that a small database can always be opened.
+const GUARANTEED_BYTES: usize = 4 << 20;
+/// Beyond that, a load asks for room each time that it has grown by this many bytes.
+const CHECK_STEP_BYTES: usize = 1 << 20;
+
+/// A function that fails if a catalog of this many bytes may not grow further.
+type RoomCheck = fn(usize) -> SqlResult<()>;
+
+static ROOM_CHECK: OnceLock<RoomCheck> = OnceLock::new();
+
+/// Installs the check of the process's memory. Only the first call has an effect. Without one, no load is refused.
+pub fn install_room_check(check: RoomCheck) {
+    ROOM_CHECK.get_or_init(|| check);
+}
+
+/// Fails with 53200 if a catalog that has grown from `before` to `after` bytes may not be loaded further.
+pub(crate) fn check_load(before: usize, after: usize) -> SqlResult<()> {
+    let is_due = after > GUARANTEED_BYTES && after / CHECK_STEP_BYTES > before / CHECK_STEP_BYTES;
+    ROOM_CHECK.get().filter(|_| is_due).map_or(Ok(()), |check| check(after))
+}
+
+pub(crate) fn table_bytes(table: &TableDescriptor) -> usize {
+    let trees: usize = table.expressions().map(pg::parse_tree_bytes).sum();
+    TABLE_BYTES + table.columns.len() * COLUMN_BYTES + 2 * record::encode(table).len() + trees
+}
+
+pub(crate) fn object_bytes(object: &ObjectDescriptor) -> usize {
+    let has_trees =
+        object.kind.has_sql_definition() && !matches!(object.kind, ObjectKind::Note | ObjectKind::Extension);
+    let trees = if has_trees { object.statements.iter().map(|text| pg::parse_tree_bytes(text)).sum() } else { 0 };
+
+    let texts = [&object.statements, &object.path, &object.others].into_iter().flatten();
+    let text_bytes: usize = texts.map(|text| size_of::<String>() + text.len()).sum();
+    let property_bytes = object.properties.as_ref().map_or(0, |properties| 2 * properties.encoded_len());
+    OBJECT_BYTES + text_bytes + property_bytes + trees
+}
+
+/// The bytes of all versions of a database's descriptors that are in memory. Clones share the sum.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct VersionsInMemory(Arc<AtomicUsize>);
+
+impl VersionsInMemory {
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
+    pub(crate) fn add(&self, bytes: usize) -> CountedVersion {
+        self.0.fetch_add(bytes, Relaxed);
+        CountedVersion { versions: self.clone(), bytes }
+    }
+}
+
+/// Counts one version of a descriptor until it is dropped.
+#[derive(Debug)]
+pub(crate) struct CountedVersion {
+    versions: VersionsInMemory,
+    pub(crate) bytes: usize,
+}
+
+impl Drop for CountedVersion {
+    fn drop(&mut self) {
+        self.versions.0.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+impl CatalogSnapshot {
+    /// Returns the estimated memory of this snapshot's descriptors, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.definitions.bytes
+    }
+
+    /// Like [`Self::memory_bytes`], with all other versions of the database's descriptors that are in memory.
+    pub fn memory_bytes_of_all_versions(&self) -> usize {
+        self.definitions.versions.bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn comment(id: u32, bytes: usize) -> Arc<ObjectDescriptor> {
+        let note = ObjectDescriptor::with_properties(id, ObjectKind::Note, String::new(), None);
+        Arc::new(ObjectDescriptor { statements: vec!["x".repeat(bytes)], ..note })
+    }
+
+    #[test]
+    fn a_version_counts_while_any_snapshot_has_it() {
+        let megabytes = |catalog: &CatalogSnapshot| {
+            [catalog.memory_bytes(), catalog.memory_bytes_of_all_versions()].map(|bytes| bytes / 1_000_000)
+        };
+        let mut catalog = CatalogSnapshot::default();
+        catalog.put_object(comment(20_000, 1_000_000));
+        let old = catalog.clone();
+        assert_eq!(megabytes(&catalog), [1, 1]);
+
+        catalog.put_object(comment(20_000, 2_000_000));
+        assert_eq!(megabytes(&catalog), [2, 3]);
+        drop(old);
+        assert_eq!(megabytes(&catalog), [2, 2]);
+
+        catalog.remove_object(20_000);
+        assert_eq!(catalog.memory_bytes(), 0);
+    }
+}

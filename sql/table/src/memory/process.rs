@@ -1,0 +1,42 @@
+//! The last line of defence: the resident memory of the process, which also has all that nobody has counted.
+//!
+//! Measuring it reads a file, so that is done once per `STEP_BYTES` by which all accounts and charges together have
+//! grown. A step for each of them would let a thousand sessions grow unseen.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+
+use super::{METER, STEP_BYTES};
+
+/// The bytes of growth that were reported since the process last had room.
+static UNMEASURED_BYTES: AtomicUsize = AtomicUsize::new(0);
+/// Whether the last measurement has found the process beyond the point at which growth is refused.
+static IS_SHORT: AtomicBool = AtomicBool::new(false);
+
+/// Returns the process's limit in bytes, which is `usize::MAX` without a meter.
+pub(super) fn limit_bytes() -> usize {
+    METER.get().map_or(usize::MAX, |meter| meter.limit_bytes())
+}
+
+pub(super) fn is_short() -> bool {
+    IS_SHORT.load(Relaxed)
+}
+
+/// Returns whether a caller that has allocated `grown` bytes since its last call may allocate `more`. With
+/// `may_overdraw` it may take what [`super::Meter::lacks`] leaves of the limit. A refusal is always based on a new
+/// measurement.
+pub(super) fn has_room(grown: usize, more: usize, may_overdraw: bool) -> bool {
+    let Some(meter) = METER.get() else { return true };
+    let step = STEP_BYTES as usize;
+    let reported = grown.saturating_add(more).min(step);
+    if UNMEASURED_BYTES.fetch_add(reported, Relaxed) + reported < step {
+        return true;
+    }
+
+    let is_short = meter.lacks(more);
+    IS_SHORT.store(is_short, Relaxed);
+    let has_room = !is_short || (may_overdraw && meter.pressure(0).1.saturating_add(more) <= meter.limit_bytes());
+    if has_room {
+        UNMEASURED_BYTES.store(0, Relaxed);
+    }
+    has_room
+}
