@@ -204,6 +204,10 @@ impl table::memory::Meter for ProcessMemory {
         (pressure, used)
     }
 
+    fn limit_bytes(&self) -> usize {
+        self.limit.load(Ordering::Relaxed)
+    }
+
     fn operator_headroom(&self) -> isize {
         self.eighths_of_limit(SPILL_AT_EIGHTHS).cast_signed() - self.used_bytes().cast_signed()
     }
