@@ -1,0 +1,1 @@
+"""`./dev bench growth`: the shapes are in `statements`, `schemas`, `programs` and `values`."""
