@@ -1,6 +1,7 @@
 //! Rows of a system table, made in memory.
 
 pub mod keys;
+pub mod recent_batches;
 mod source;
 
 use std::{collections::BTreeMap, sync::OnceLock};
@@ -121,8 +122,15 @@ impl SystemTable {
 
     /// Returns the approximate size of the rows in memory, in bytes.
     pub fn bytes(&self) -> usize {
-        let texts = self.rows.iter().flatten().filter_map(Value::as_str).map(str::len);
-        (self.rows.len() + 1) * self.columns.len() * size_of::<Value>() + texts.sum::<usize>()
+        let outside_bytes = |value: &Value| match value {
+            Value::Array(array) => {
+                let texts = array.values.iter().flatten().filter_map(Value::as_str).map(str::len);
+                array.values.len() * size_of::<Value>() + texts.sum::<usize>()
+            }
+            other => other.as_str().map_or(0, str::len),
+        };
+        let outside: usize = self.rows.iter().flatten().map(outside_bytes).sum();
+        (self.rows.len() + 1) * self.columns.len() * size_of::<Value>() + outside
     }
 
     /// Returns the positions, ascending, of the rows in which `column` equals one of `values`. Returns `None` if the

@@ -5,8 +5,9 @@
 //!        └─ index ───▶ built-in rows, which the process builds once
 //! ```
 //!
-//! Rows are built when a scan asks for them, with its session's search path, and nothing outlasts the scan. A scan
-//! without keys streams. One that starts again keeps its batches, as far as the memory pool allows.
+//! Rows are built when a scan asks for them, with its session's search path, and those of a key end with the scan. A
+//! scan without keys streams, and leaves its batches for the next one ([`recent_batches`]). A scan that starts again
+//! keeps its batches, as far as the memory pool allows.
 
 mod lookup;
 mod selection;
@@ -20,7 +21,7 @@ use std::{
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    system_table::{Lookup, RowBatch, ScanHost, SystemSource, SystemTable},
+    system_table::{Lookup, RowBatch, ScanHost, SystemSource, SystemTable, recent_batches},
 };
 use pg::{ObjectKind, Value};
 
@@ -185,13 +186,25 @@ impl KeyedSource {
         RowBatch::matching(Arc::new(copy), None)
     }
 
-    fn build(&self, ids: &[u32], host: &dyn ScanHost) -> SqlResult<SystemTable> {
+    /// Returns the rows of `ids`, the batch that the cursor has just passed.
+    fn build(&self, ids: &[u32], host: &dyn ScanHost) -> SqlResult<Arc<SystemTable>> {
         let selection = Selection { snapshot: &self.snapshot, ids };
-        let mut rows = crate::with_catalog(&self.snapshot, || (self.table.build)(selection))?;
-        privileges::fill(&self.snapshot, self.table.name, &mut rows);
+        let build = || {
+            let mut rows = crate::with_catalog(&self.snapshot, || (self.table.build)(selection))?;
+            privileges::fill(&self.snapshot, self.table.name, &mut rows);
+            SqlResult::Ok(rows)
+        };
+
+        let reads_all = self.all_ids.as_ref().is_some_and(|all_ids| Arc::ptr_eq(all_ids, &self.cursor.ids));
+        let mut rows = if reads_all {
+            let number = self.cursor.next_id.div_ceil(BATCH_DESCRIPTORS);
+            recent_batches::get_or_build(&self.snapshot, self.table.name, number, build)?
+        } else {
+            Arc::new(build()?)
+        };
 
         if let Some(data) = &self.stored_data {
-            data.fill(&mut rows, selection, host)?;
+            data.fill(Arc::make_mut(&mut rows), selection, host)?;
         }
         Ok(rows)
     }
@@ -221,9 +234,11 @@ impl SystemSource for KeyedSource {
             return Ok(Some(RowBatch::matching(rows, self.key())));
         }
 
-        let rows = Arc::new(self.build(ids, host)?);
-        let total_bytes = self.cache.bytes + rows.bytes();
-        if self.lookup_count > 1 && host.try_reserve(total_bytes) {
+        let rows = self.build(ids, host)?;
+        if self.lookup_count > 1
+            && let total_bytes = self.cache.bytes + rows.bytes()
+            && host.try_reserve(total_bytes)
+        {
             self.cache.batches.insert(ids.to_vec(), Arc::clone(&rows));
             self.cache.bytes = total_bytes;
         } else {

@@ -92,6 +92,7 @@ impl SqlNode {
         }
         self.gateway.evict_dropped_sequences();
         table::descriptor_cache::evict_unused();
+        catalog::system_table::recent_batches::evict_unused();
         catalog::user_types::evict_dropped();
     }
 }
