@@ -352,11 +352,45 @@ impl CatalogSnapshot {
     /// Analyses the texts of `table`, which need not be in the catalog, and returns the ids of the sequences, objects
     /// and other tables that they name. An index also names the default operator class of a key.
     pub fn ids_named_by(&self, table: &TableDescriptor) -> SqlResult<BTreeSet<u32>> {
+        self.ids_named_beside(table, &[], &BTreeSet::new())
+    }
+
+    /// Like [`Self::ids_named_by`], for a table that had the descriptor `old` before a statement. If it has only gained
+    /// columns, checks or indexes, the texts of `old` are not analysed again.
+    pub fn ids_named_since(&self, old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<BTreeSet<u32>> {
+        let mut copy = old.clone();
+        let old_texts = copy.texts_mut();
+        let old_texts = BTreeSet::from_iter(old_texts.iter().map(|(kind, text)| (*kind, text.as_str())));
+
+        let conditions = BTreeSet::from_iter(table.checks.iter().map(|check| &check.expr));
+        let has_only_gained = table.columns.starts_with(&old.columns)
+            && table.expression_indexes.starts_with(&old.expression_indexes)
+            && old.checks.iter().all(|check| conditions.contains(&check.expr))
+            && (&old.family.partition, &old.family.partitioned_by)
+                == (&table.family.partition, &table.family.partitioned_by)
+            && old.ttl_expression() == table.ttl_expression();
+        if !has_only_gained {
+            return self.ids_named_by(table);
+        }
+
+        let mut ids = self.ids_named_beside(table, &old.expression_indexes, &old_texts)?;
+        ids.extend(old.named_ids());
+        Ok(ids)
+    }
+
+    /// Like [`Self::ids_named_by`], without the table's first indexes `known_indexes`, and without `known_texts`.
+    fn ids_named_beside(
+        &self,
+        table: &TableDescriptor,
+        known_indexes: &[ExpressionIndex],
+        known_texts: &BTreeSet<(TextKind, &str)>,
+    ) -> SqlResult<BTreeSet<u32>> {
+        let new_indexes = &table.expression_indexes[known_indexes.len()..];
         let mut copy = table.clone();
         let mut texts = copy.texts_mut();
         // The keys and the predicate of an index are also texts of their own.
-        texts.retain(|(kind, _)| *kind != TextKind::Index);
-        if texts.is_empty() {
+        texts.retain(|(kind, text)| *kind != TextKind::Index && !known_texts.contains(&(*kind, text.as_str())));
+        if texts.is_empty() && new_indexes.is_empty() {
             return Ok(BTreeSet::new());
         }
 
@@ -369,7 +403,7 @@ impl CatalogSnapshot {
             ids.extend(pg::aliases::ids(text));
         }
 
-        for index in &table.expression_indexes {
+        for index in new_indexes {
             for (key, clauses) in index.keys.iter().zip(index.clauses().keys) {
                 let type_oid = key.column_type.pg_type.oid();
                 let class = self.class_of_stored_key(index.method(), type_oid, clauses.class.as_ref());
@@ -426,12 +460,11 @@ impl CatalogSnapshot {
         let deparser = Deparser::stored(&names).analysed_under(&binder.catalog);
 
         let texts = written.texts_mut();
+        let old_texts = BTreeSet::from_iter(texts.iter().map(|(kind, text)| (*kind, text.as_str())));
         for (kind, text) in table.texts_mut() {
-            if let Some((kind, _)) =
-                texts.iter().find(|(old_kind, old_text)| (*old_kind, &**old_text) == (kind, &*text))
-            {
+            if old_texts.contains(&(kind, text.as_str())) {
                 *text =
-                    binder.write(Clause::of_kind(*kind), text, &deparser).map_err(|error| error.with_position(None))?;
+                    binder.write(Clause::of_kind(kind), text, &deparser).map_err(|error| error.with_position(None))?;
             }
         }
 

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, Object, ObjectDescriptor, Sequence, TableDescriptor,
+    CatalogSnapshot, Object, ObjectDescriptor, Sequence, Table, TableDescriptor,
     binding::Clause,
     dependency,
     error::{SqlError, SqlResult},
@@ -23,23 +23,44 @@ pub fn copied(text: &str) -> String {
     format!("{COPIED}{text}")
 }
 
+/// Binds any number of new expressions of one table. It has a catalog with that table, which costs as much to make as
+/// the table is large.
+pub(crate) struct TableBinder {
+    catalog: CatalogSnapshot,
+    table: Table,
+    session: Arc<SessionSnapshot>,
+}
+
 impl PendingDdl {
+    /// Returns the binder for the expressions of `table`, which need not be in the catalog.
+    pub(crate) fn binder(&self, table: &TableDescriptor) -> TableBinder {
+        let mut catalog = CatalogSnapshot::clone(&self.catalog);
+        if !catalog.by_id(table.id).is_some_and(|stored| std::ptr::eq(&**stored, table)) {
+            catalog.put(Arc::new(table.clone()));
+        }
+        let table = Arc::clone(catalog.by_id(table.id).expect("the catalog has the table"));
+        TableBinder { catalog, table, session: Arc::clone(&self.session_snapshot) }
+    }
+
     /// Checks a table's new expression (such as a default or a CHECK), and returns the text to store. Fails with 42501 if
     /// it names a type, or an object in a schema, that the user may not use, and with 0A000 if it could never be
     /// evaluated.
     pub fn bind(&self, table: &TableDescriptor, clause: Clause<'_>, text: &str) -> SqlResult<String> {
+        self.binder(table).bind(clause, text)
+    }
+}
+
+impl TableBinder {
+    /// Like [`PendingDdl::bind`].
+    pub(crate) fn bind(&self, clause: Clause<'_>, text: &str) -> SqlResult<String> {
+        let TableBinder { catalog, table, session } = self;
         if let Some(text) = text.strip_prefix(COPIED) {
             let clause = Clause { column: clause.column, ..Clause::of_kind(clause.kind) };
-            return self.catalog.bind_clause(table, clause, text, &SessionSnapshot::without_path());
+            return catalog.bind_clause(table, clause, text, &SessionSnapshot::without_path());
         }
 
-        // All three analyses share one catalog that has the table.
-        let mut catalog = CatalogSnapshot::clone(&self.catalog);
-        catalog.put(Arc::new(table.clone()));
-        let table = catalog.by_id(table.id).map_or(table, |entry| &**entry);
-
-        let bound = catalog.bind_clause(table, clause, text, &self.session_snapshot)?;
-        crate::access::authorize::expression(&catalog, table, clause.kind, &bound)?;
+        let bound = catalog.bind_clause(table, clause, text, session)?;
+        crate::access::authorize::expression(catalog, table, clause.kind, &bound)?;
         let (shared, exprs) =
             catalog.analyze_clause(table, Clause::of_kind(clause.kind), &bound, &SessionSnapshot::without_path())?;
         for expr in exprs {

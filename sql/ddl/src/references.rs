@@ -104,7 +104,10 @@ fn record_table(pending: &mut PendingDdl, old: Option<&Table>, table: &Table) ->
         return Ok(());
     }
 
-    let named_ids = pending.catalog.ids_named_by(table)?;
+    let named_ids = match old {
+        Some(old) => pending.catalog.ids_named_since(old, table)?,
+        None => pending.catalog.ids_named_by(table)?,
+    };
     let mut recorded = TableDescriptor::clone(table);
     recorded.set_named_ids(&named_ids);
     pending.require(recorded.referenced_ids(&catalog).filter(|id| named_ids.contains(id) || !old_ids.contains(id)));

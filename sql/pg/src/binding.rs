@@ -18,7 +18,7 @@ use crate::{
 pub const BOUND_PREFIX: &str = "CREATE TABLE t PARTITION OF p ";
 
 /// The syntactic kind of a stored SQL text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TextKind {
     /// An expression over a table's row.
     Expression,
@@ -112,6 +112,21 @@ fn tree_of(expression: &str) -> Option<Node> {
 /// The names of the columns that an expression reads.
 pub fn columns_of(expression: &str) -> BTreeSet<String> {
     TextKind::Expression.columns(expression)
+}
+
+/// Returns the names in the column references of an expression. Returns `None` if a reference has a qualifier or a
+/// star, or if the expression has a subquery.
+pub fn bare_column_names(expression: &Node) -> Option<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    let mut are_bare = true;
+    each_node(&mut expression.clone(), &mut |node| match &*node {
+        Node::ColumnRef(column) if let [Some(Node::String(name))] = &column.fields[..] => {
+            names.insert(name.to_string());
+        }
+        Node::ColumnRef(_) | Node::SubLink(_) | Node::JsonArrayQueryConstructor(_) => are_bare = false,
+        _ => {}
+    });
+    are_bare.then_some(names)
 }
 
 /// Returns true if two stored expressions differ only in whitespace, parentheses and letter case.

@@ -161,6 +161,13 @@ impl<'a> Deparser<'a> {
 
     /// Writes an expression. An implicit cast at its top is left out, as an assignment applies it again.
     pub fn expression(&self, expr: &Expr, rows: Rows<'_>) -> Result<String> {
+        if let Rows::Table(oid) = rows
+            && let Some((old, new)) = self.old.relation(oid).zip(self.catalog.relation(oid))
+            && let Some((narrowed, names)) = crate::table::narrow::over_read_columns(expr, &old, &new)
+        {
+            return self.expression(&narrowed, Rows::Columns(&names));
+        }
+
         let root = self.root_query(rows)?;
         self.with_marked_path(|names| Printer::new(names, &root)?.text(|printer| printer.expr(expr, Casts::Hidden)))
     }

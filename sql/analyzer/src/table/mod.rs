@@ -1,5 +1,6 @@
 //! The expressions in a table's definition: defaults, generated columns, checks, index keys, and partitioning.
 
+pub(crate) mod narrow;
 mod partition_bound;
 mod partition_constraint;
 mod partition_key;
@@ -103,6 +104,24 @@ impl Analyzer<'_> {
     /// Analyses an expression over the row of a table, with the checks of its `place`. With a `column`, the value is
     /// cast as by assignment, or else the analysis fails with 42804.
     pub fn table_expression(
+        &mut self,
+        table: &Arc<Relation>,
+        node: &Node,
+        place: Place,
+        column: Option<AssignedColumn<'_>>,
+    ) -> Result<Expr> {
+        let generated = column.filter(|_| place == Place::GeneratedColumn).map(|column| column.name);
+        if let Some(narrow) = narrow::NarrowTable::new(table, node, generated)
+            && let Ok(expr) = self.expression_over(&narrow.table, node, place, column)
+        {
+            return Ok(narrow.widen(expr));
+        }
+
+        // An error's hint may name any column.
+        self.expression_over(table, node, place, column)
+    }
+
+    fn expression_over(
         &mut self,
         table: &Arc<Relation>,
         node: &Node,

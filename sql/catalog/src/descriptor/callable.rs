@@ -4,16 +4,14 @@
 //! This list is not stored with the table. It is computed from the function and operator definitions in a catalog
 //! snapshot.
 
-use std::{collections::BTreeSet, sync::LazyLock};
+use std::collections::BTreeSet;
 
-use parking_lot::Mutex;
 use pg::aliases;
 
-use crate::{Sequence, aging_cache::AgingCache, name::PUBLIC_SCHEMA, object::Object};
+use super::text_memo::TextMemo;
+use crate::{Sequence, name::PUBLIC_SCHEMA, object::Object};
 
-/// The number and the length of the texts that `calls_session_builtin` caches: together about 256 KiB.
-const CACHED_TEXTS_MAX: usize = 1024;
-const CACHED_TEXT_BYTES_MAX: usize = 256;
+static CALLS_SESSION_BUILTIN: TextMemo<bool> = TextMemo::new(pg::binding::needs_session);
 
 /// The functions, operators and relations referenced by some stored SQL expressions, such as a table's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,7 +54,7 @@ impl ReferencedRoutines {
         let referenced_ids = aliases::ids(text);
         self.objects.iter().any(|object| {
             object.extension.is_none() && !object.kind.is_text_search() && referenced_ids.contains(&object.id)
-        }) || calls_session_builtin(text)
+        }) || CALLS_SESSION_BUILTIN.get(text)
     }
 
     /// Returns true if a default, check or index key of the table needs a client session to be evaluated, for example
@@ -77,24 +75,4 @@ impl ReferencedRoutines {
         let schemas = named_objects.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
         schemas.chain([PUBLIC_SCHEMA.to_owned()]).collect()
     }
-}
-
-/// Like [`pg::binding::needs_session`], with a cache. A schema change puts its tables into several snapshots, and each
-/// would parse all their expressions again.
-fn calls_session_builtin(text: &str) -> bool {
-    static ANSWERS: LazyLock<Mutex<AgingCache<String, bool>>> =
-        LazyLock::new(|| Mutex::new(AgingCache::new(CACHED_TEXTS_MAX)));
-
-    if text.len() > CACHED_TEXT_BYTES_MAX {
-        return pg::binding::needs_session(text);
-    }
-
-    let key = text.to_owned();
-    if let Some(answer) = ANSWERS.lock().get(&key) {
-        return *answer;
-    }
-
-    let answer = pg::binding::needs_session(text);
-    ANSWERS.lock().push(key, answer);
-    answer
 }

@@ -5,12 +5,18 @@ use std::collections::BTreeSet;
 use pg::binding::TextKind;
 pub use pg::binding::columns_of;
 
-use crate::{TableDescriptor, descriptor::ExpressionIndex, name::RelationName};
+use super::text_memo::TextMemo;
+use crate::{
+    TableDescriptor,
+    descriptor::{ExpressionIndex, IndexExpression},
+    name::RelationName,
+};
 
 impl TableDescriptor {
     /// The positions of the columns that an expression reads, ascending.
     pub fn read_by(&self, text: &str) -> Vec<usize> {
-        BTreeSet::from_iter(columns_of(text).iter().filter_map(|name| self.position(name))).into_iter().collect()
+        static COLUMNS: TextMemo<BTreeSet<String>> = TextMemo::new(columns_of);
+        BTreeSet::from_iter(COLUMNS.get(text).iter().filter_map(|name| self.position(name))).into_iter().collect()
     }
 
     /// Whether the table has a virtual generated column.
@@ -58,12 +64,17 @@ impl ExpressionIndex {
         })
     }
 
-    /// Parses the clauses out of the index's stored CREATE INDEX statement.
+    /// Returns the clauses in the index's stored CREATE INDEX statement.
     pub fn clauses(&self) -> IndexClauses {
-        let Ok(create) = analyzer::ddl::CreateIndex::parse(&self.definition) else {
-            return IndexClauses { keys: vec![KeyClauses::default(); self.keys.len()], ..IndexClauses::default() };
-        };
+        static CLAUSES: TextMemo<Option<IndexClauses>> = TextMemo::new(IndexClauses::parse);
+        let defaults = || IndexClauses { keys: vec![KeyClauses::default(); self.keys.len()], ..Default::default() };
+        CLAUSES.get(&self.definition).unwrap_or_else(defaults)
+    }
+}
 
+impl IndexClauses {
+    fn parse(definition: &str) -> Option<Self> {
+        let create = analyzer::ddl::CreateIndex::parse(definition).ok()?;
         let keys = create.keys.into_iter().map(|key| KeyClauses {
             class: key.class,
             descending: key.descending,
@@ -71,6 +82,14 @@ impl ExpressionIndex {
         });
         let parameters =
             create.parameters.into_iter().map(|(name, value)| format!("{name}={}", value.unwrap_or_default()));
-        IndexClauses { keys: keys.collect(), included: create.included, parameters: parameters.collect() }
+        Some(IndexClauses { keys: keys.collect(), included: create.included, parameters: parameters.collect() })
+    }
+}
+
+impl IndexExpression {
+    /// Returns the name that a result column with this expression would have; `None` for `?column?`.
+    pub fn column_name(&self) -> Option<String> {
+        static NAMES: TextMemo<Option<String>> = TextMemo::new(analyzer::table::column_name);
+        NAMES.get(&self.expr)
     }
 }

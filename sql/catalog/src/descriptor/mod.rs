@@ -11,6 +11,7 @@ pub mod record;
 pub mod relationships;
 pub(crate) mod table_history;
 pub(crate) mod table_merge;
+mod text_memo;
 pub mod ttl;
 
 use std::sync::Arc;
@@ -530,7 +531,9 @@ impl TableDescriptor {
     }
     /// If a key of one of the table's expression indexes is a plain column, returns that column's position.
     pub fn key_column(&self, key: &IndexExpression) -> Option<usize> {
-        self.visible().find(|(_, column)| quoted(&column.name) == key.expr).map(|(at, _)| at)
+        // Comparing a name costs far less than quoting it.
+        let may_match = |column: &ColumnDescriptor| column.name == key.expr || key.expr.starts_with('"');
+        self.visible().find(|(_, column)| may_match(column) && quoted(&column.name) == key.expr).map(|(at, _)| at)
     }
     /// Returns the id of a non-deferrable unique index on exactly these columns.
     pub fn unique_index(&self, columns: &[usize]) -> Option<u32> {
@@ -570,12 +573,16 @@ impl TableDescriptor {
     }
     /// Returns true if the table has a constraint with this name.
     pub fn has_constraint(&self, name: &str) -> bool {
-        self.primary_key.as_deref() == Some(name)
-            || self.indexes.iter().any(|index| index.constraint && index.name == name)
-            || self.exclusions().any(|(index, _)| index.name == name)
-            || self.checks.iter().any(|check| check.name == name)
-            || self.foreign_keys.iter().any(|key| key.name == name)
-            || self.not_null_named(name).is_some()
+        self.constraint_names().any(|candidate| candidate == name)
+    }
+    /// Returns the names of the table's constraints.
+    fn constraint_names(&self) -> impl Iterator<Item = &String> {
+        (self.primary_key.iter())
+            .chain(self.indexes.iter().filter(|index| index.constraint).map(|index| &index.name))
+            .chain(self.exclusions().map(|(index, _)| &index.name))
+            .chain(self.checks.iter().map(|check| &check.name))
+            .chain(self.foreign_keys.iter().map(|key| &key.name))
+            .chain(self.not_nulls().map(|constraint| constraint.name))
     }
     /// Returns the id and the `public` (fully built) flag of each secondary index that stores entries.
     pub fn stored_indexes(&self) -> impl Iterator<Item = (u32, bool)> {

@@ -3,6 +3,8 @@
 //! [`ColumnDescriptor::nullable`] is false only if no row has a NULL, so plans may rely on it. A constraint that is NOT
 //! VALID leaves it true, and binds only writers. That mark, the name and the inheritance are annotations of the column.
 
+use std::collections::BTreeSet;
+
 use super::{ColumnDescriptor, TableDescriptor, annotation::AnnotationKind};
 use analyzer::ddl::make_object_name;
 
@@ -79,10 +81,12 @@ impl TableDescriptor {
     /// Gives each NOT NULL constraint without a name one like `table_column_not_null`. It has a number at its end if
     /// the table has a constraint of that name, or if `is_taken` says so.
     pub fn name_not_nulls(&mut self, is_taken: impl Fn(&str) -> bool) {
+        let mut names_in_use = BTreeSet::from_iter(self.constraint_names().cloned());
         for at in self.unnamed_not_nulls() {
             let labels = std::iter::once("not_null".to_owned()).chain((1..u32::MAX).map(|n| format!("not_null{n}")));
             let mut names = labels.map(|label| make_object_name([&self.name, &self.columns[at].name], &label));
-            let name = names.find(|name| !self.has_constraint(name) && !is_taken(name));
+            let name = names.find(|name| !names_in_use.contains(name) && !is_taken(name));
+            names_in_use.extend(name.clone());
             self.annotate(AnnotationKind::NotNullName, self.columns[at].id, name);
         }
     }

@@ -183,10 +183,10 @@ fn from_column_index<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) ->
 
 fn from_expression_index<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> Index<'a> {
     let key = |(key, clauses): (&IndexExpression, KeyClauses)| {
-        if let Some((at, _)) = table.visible().find(|(_, column)| quoted(&column.name) == key.expr) {
+        if let Some(at) = table.key_column(key) {
             return column(table, at, Some(clauses));
         }
-        let name = analyzer::table::column_name(&key.expr);
+        let name = key.column_name();
         Column {
             name: name.unwrap_or_else(|| "expr".to_owned()),
             number: 0,

@@ -195,5 +195,8 @@ fn expression_key(catalog: &CatalogSnapshot, table: &TableDescriptor, text: &str
         })
     };
 
-    stored.node().ok().and_then(collated).unwrap_or(IndexKey { expression: Some(stored), ..IndexKey::default() })
+    // Most keys need not be parsed before a statement uses them.
+    let may_be_collated = text.to_ascii_uppercase().contains("COLLATE");
+    let key = if may_be_collated { stored.node().ok().and_then(collated) } else { None };
+    key.unwrap_or(IndexKey { expression: Some(stored), ..IndexKey::default() })
 }

@@ -31,9 +31,9 @@ impl ReferencedRoutines {
     /// Collects the functions, operators and relations that a table's expressions reference.
     pub fn of_table(table: &TableDescriptor, catalog: &CatalogSnapshot) -> Self {
         let mut callable = ReferencedRoutines::of(table.expressions(), catalog);
-        let is_serial = |text: &str| {
-            table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
-        };
+        let serial_columns = table.columns.iter().filter(|column| column.sequence.is_some());
+        let serial_defaults = BTreeSet::from_iter(serial_columns.filter_map(|column| column.default.as_deref()));
+        let is_serial = |text: &str| serial_defaults.contains(text);
         let bound = table.family.partition.as_ref().map(|partition| partition.constraint.as_str());
         // Skip the partition constraint if the table references no user-defined objects. It can then be evaluated
         // without a session, and checking that for each of many partitions would be slow.

@@ -9,7 +9,7 @@ use catalog::{
 };
 use pg::binding::columns_of;
 
-use crate::PendingDdl;
+use crate::{PendingDdl, expressions::TableBinder};
 
 /// Builds the descriptor of a new CHECK constraint. `taken_names` are the names of the table's other constraints.
 pub fn described(
@@ -19,9 +19,40 @@ pub fn described(
     id: u32,
     taken_names: &[String],
 ) -> SqlResult<CheckDescriptor> {
+    bound(pending, &pending.binder(table), table, clause, id, taken_names)
+}
+
+/// Like [`described`], for the checks of a new table. Their ids count up from `first_id`.
+pub(crate) fn all_described(
+    pending: &PendingDdl,
+    table: &TableDescriptor,
+    clauses: Vec<CheckClause>,
+    first_id: u32,
+    taken_names: &[String],
+) -> SqlResult<Vec<CheckDescriptor>> {
+    let mut taken_names = taken_names.to_vec();
+    let mut binder = None;
+    let mut checks = Vec::new();
+    for (id, clause) in (first_id..).zip(clauses) {
+        let binder = binder.get_or_insert_with(|| pending.binder(table));
+        let check = bound(pending, binder, table, clause, id, &taken_names)?;
+        taken_names.push(check.name.clone());
+        checks.push(check);
+    }
+    Ok(checks)
+}
+
+fn bound(
+    pending: &PendingDdl,
+    binder: &TableBinder,
+    table: &TableDescriptor,
+    clause: CheckClause,
+    id: u32,
+    taken_names: &[String],
+) -> SqlResult<CheckDescriptor> {
     let condition = Clause { at: clause.at, ..Clause::new(Place::Check) };
     let catalog = &pending.catalog;
-    let expr = pending.bind(table, condition, &clause.expr)?;
+    let expr = binder.bind(condition, &clause.expr)?;
     let columns = columns_of(&expr);
     if columns.iter().any(|name| table.position(name).is_none() && name != "tableoid") {
         return Err(SqlError::unsupported("a whole row in a check constraint"));

@@ -1,6 +1,6 @@
 //! Runs CREATE TABLE: builds the table's descriptor with its keys, constraints and sequences.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use analyzer::ddl::{CheckClause, CommitAction, Constraint, CreateTable, ForeignKeyClause, KeyClause, SequenceOptions};
 use catalog::{
@@ -171,9 +171,7 @@ async fn build_descriptor(
         table.columns[at].sequence = Some(sequence);
     }
 
-    for (at, column) in create.columns.iter().enumerate() {
-        super::default::bind(pending, &mut table, at, column.value_at)?;
-    }
+    super::default::bind_all(pending, &mut table, create.columns.iter().map(|column| column.value_at).enumerate())?;
 
     for unique in uniques {
         id += 1;
@@ -183,12 +181,7 @@ async fn build_descriptor(
         table.indexes.push(index);
     }
 
-    for clause in checks {
-        id += 1;
-        let check = check::described(pending, &table, clause, id, &names[1..])?;
-        names.push(check.name.clone());
-        table.checks.push(check);
-    }
+    table.checks = check::all_described(pending, &table, checks, id + 1, &names[1..])?;
     table.checks.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(table)
 }
@@ -279,10 +272,11 @@ fn build_definition(
 
     let mut columns: Vec<ColumnDescriptor> = Vec::with_capacity(create.columns.len() + 1);
     let mut draws = Vec::new();
+    let mut column_names = BTreeSet::new();
     for definition in &create.columns {
         let at = columns.len();
         let (column, drawn) = column::read(definition, at as u32 + 1, catalog)?;
-        if columns.iter().any(|candidate| candidate.name == column.name) {
+        if !column_names.insert(column.name.clone()) {
             return Err(SqlError::new(
                 SqlState::DUPLICATE_COLUMN,
                 format!("column \"{}\" specified more than once", column.name),

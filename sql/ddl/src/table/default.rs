@@ -21,14 +21,30 @@ pub(crate) fn clause(column: &ColumnDescriptor, at: Position) -> Clause<'_> {
 /// Resolves the names in the new DEFAULT or GENERATED expression of the column at position `at`, and rejects what
 /// PostgreSQL rejects there. `position` is where the statement has the expression.
 pub fn bind(pending: &PendingDdl, table: &mut TableDescriptor, at: usize, position: Position) -> SqlResult<()> {
-    let column = &table.columns[at];
-    let Some(text) = column.generated.as_ref().or(column.default.as_ref()).filter(|_| column.sequence.is_none()) else {
-        return Ok(());
-    };
-    let bound = Some(pending.bind(table, clause(column, position), text)?);
-    let column = &mut table.columns[at];
-    *(if column.generated.is_some() { &mut column.generated } else { &mut column.default }) = bound;
-    table.family.callable = ReferencedRoutines::of_table(table, &pending.catalog);
+    bind_all(pending, table, [(at, position)])
+}
+
+/// Like [`bind`], for several columns.
+pub(crate) fn bind_all(
+    pending: &PendingDdl,
+    table: &mut TableDescriptor,
+    columns: impl IntoIterator<Item = (usize, Position)>,
+) -> SqlResult<()> {
+    let mut binder = None;
+    for (at, position) in columns {
+        let column = &table.columns[at];
+        let text = column.generated.as_ref().or(column.default.as_ref());
+        let Some(text) = text.filter(|_| column.sequence.is_none()) else { continue };
+
+        let binder = binder.get_or_insert_with(|| pending.binder(table));
+        let bound = Some(binder.bind(clause(column, position), text)?);
+        let column = &mut table.columns[at];
+        *(if column.generated.is_some() { &mut column.generated } else { &mut column.default }) = bound;
+    }
+
+    if binder.is_some() {
+        table.family.callable = ReferencedRoutines::of_table(table, &pending.catalog);
+    }
     Ok(())
 }
 
