@@ -29,21 +29,47 @@ use super::{
 };
 use crate::routine::{data_type, frame::CallFrame};
 
-/// The number of functions at which a thread's cache is emptied.
-const MAX_CACHED_FUNCTIONS: usize = 1024;
-/// The most forms of one function that a thread keeps: for other argument types, triggers or sessions.
-const MAX_VARIANTS_PER_FUNCTION: usize = 128;
+/// The most parsed forms that a thread keeps, of all functions together. One statement may fire a trigger on each of
+/// a thousand partitions.
+const MAX_CACHED_FORMS: usize = 4096;
 /// The number of catalog views in which a function is remembered to be valid. Each calling statement has its own view.
 const MAX_CHECKED_CATALOG_GENERATIONS: usize = 32;
 
 thread_local! {
-    /// The forms of each function by its oid, the newest first.
-    static FUNCTIONS: RefCell<BTreeMap<u32, Vec<Rc<CompiledFunction>>>> = const { RefCell::new(BTreeMap::new()) };
+    static FUNCTIONS: RefCell<FunctionCache> = const { RefCell::new(FunctionCache::new()) };
+}
+
+/// The oid of a function, and that of the trigger which calls it.
+type FormKey = (u32, Option<u32>);
+
+/// The parsed functions of a thread.
+struct FunctionCache {
+    /// The forms for other argument types, collations or sessions, the newest first.
+    forms: BTreeMap<FormKey, Vec<Rc<CompiledFunction>>>,
+    form_count: usize,
+}
+
+impl FunctionCache {
+    const fn new() -> Self {
+        FunctionCache { forms: BTreeMap::new(), form_count: 0 }
+    }
+
+    /// Adds a form in place of those that it `replaces`. A full cache is emptied first.
+    fn insert(&mut self, key: FormKey, form: Rc<CompiledFunction>, replaces: impl Fn(&CompiledFunction) -> bool) {
+        if self.form_count >= MAX_CACHED_FORMS {
+            *self = FunctionCache::new();
+        }
+
+        let forms = self.forms.entry(key).or_default();
+        self.form_count -= forms.extract_if(.., |other| replaces(other)).count();
+        forms.insert(0, form);
+        self.form_count += 1;
+    }
 }
 
 /// Drops the parsed functions of the calling thread. Running calls keep theirs.
 pub(in crate::routine) fn clear_cache() {
-    drop(FUNCTIONS.take());
+    drop(FUNCTIONS.replace(FunctionCache::new()));
 }
 
 /// What a function is parsed for.
@@ -139,13 +165,13 @@ impl CompiledFunction {
             let variant = &compiled.variant;
             variant.owner_session_pid == session_pid
                 && variant.collation == collation
-                && variant.trigger_oid == trigger
                 && variant.argument_types == arguments
                 && compiled.result_type == result_type
         };
 
+        let key = (function.oid, trigger);
         let cached = FUNCTIONS.with_borrow(|functions| {
-            functions.get(&function.oid)?.iter().find(|compiled| is_same_variant(compiled)).cloned()
+            functions.forms.get(&key)?.iter().find(|compiled| is_same_variant(compiled)).cloned()
         });
         // The cached form is stale if the function was replaced, or if a type name in it now means another type.
         if let Some(cached) = cached
@@ -163,15 +189,7 @@ impl CompiledFunction {
         };
         let compiled = Rc::new(CompiledFunction::compile_function(frame, function, variant, result_type)?);
 
-        FUNCTIONS.with_borrow_mut(|functions| {
-            if functions.len() >= MAX_CACHED_FUNCTIONS {
-                functions.clear();
-            }
-            let forms = functions.entry(function.oid).or_default();
-            forms.retain(|candidate| !is_same_variant(candidate));
-            forms.truncate(MAX_VARIANTS_PER_FUNCTION - 1);
-            forms.insert(0, Rc::clone(&compiled));
-        });
+        FUNCTIONS.with_borrow_mut(|functions| functions.insert(key, Rc::clone(&compiled), is_same_variant));
         Ok(compiled)
     }
 
