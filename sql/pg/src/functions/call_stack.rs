@@ -4,11 +4,11 @@ use std::cell::Cell;
 
 use rupg_common::Result;
 
-use crate::stack::too_deep;
+use crate::stack::{THREAD_STACK_BYTES, too_deep};
 
-/// The stack space, in bytes, that nested calls of user-defined functions may use. The thread's stack must be larger,
-/// because the statement in the innermost function needs space too.
-const CALL_STACK_BYTES: usize = 8 << 20;
+/// The stack space, in bytes, that nested calls of user-defined functions may use. The rest of the thread's stack is for
+/// the statement in the innermost function. Like that stack, it is larger in unoptimised code.
+const CALL_STACK_BYTES: usize = THREAD_STACK_BYTES / 8;
 
 thread_local! {
     /// The number of running calls, and the stack address at the outermost call.
