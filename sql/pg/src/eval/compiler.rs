@@ -231,6 +231,7 @@ fn volatility(expr: &Expr, depth: usize) -> Volatility {
         }
         // A cast to an extension's type counts as immutable, but may read its text by the session's settings.
         ExprKind::Func(call) if crate::extensions::immutable_kernel(call.oid).is_some() => Volatility::Stable,
+        ExprKind::Func(call) if crate::extensions::postgis::describes_column(call.oid) => Volatility::Stable,
         _ => return Volatility::Volatile,
     };
 

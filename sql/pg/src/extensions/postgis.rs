@@ -140,6 +140,15 @@ const GEOMETRY: BaseType = BaseType {
 /// The names of the functions of PostGIS that the script lacks, or of which it lacks some forms.
 const MISSING_FUNCTIONS: &str = include_str!("postgis/missing_functions.txt");
 
+/// Returns whether a function is `find_srid`, or the one that it calls. They read only the catalog, so one result serves
+/// for all rows of a statement. Map servers call them in their filters.
+pub(crate) fn describes_column(function: u32) -> bool {
+    crate::catalog::function(function).is_some_and(|row| {
+        matches!(row.name.as_str(), "find_srid" | "_postgis_geometry_column")
+            && row.volatility == crate::catalog::Volatility::Stable
+    })
+}
+
 fn unchanged(text: &str) -> Result<String> {
     Ok(text.to_owned())
 }
