@@ -159,7 +159,7 @@ fn equality_selectivity(table: &TableDescriptor, statistics: &TableStatistics, c
 }
 
 fn only_column(expr: &Expr) -> Option<&Column> {
-    Some(expr.column_refs()).filter(|columns| columns.len() == 1)?.into_iter().next()
+    expr.try_as_col().or_else(|| Some(expr.column_refs()).filter(|columns| columns.len() == 1)?.into_iter().next())
 }
 
 impl Estimate {

@@ -195,7 +195,7 @@ impl Binder<'_> {
             let name = self.unique_name("row");
             aliased.push(datafusion::logical_expr::lit(true).alias(name));
         }
-        Ok((plan.project(aliased).map_err(from_datafusion)?, columns))
+        Ok((project(plan, aliased)?, columns))
     }
 
     fn bind_query(&mut self, query: &Query) -> SqlResult<BoundQuery> {
@@ -247,7 +247,7 @@ impl Binder<'_> {
             query.targets.iter().zip(columns).filter(|(target, _)| !target.junk).map(|(_, column)| column),
         );
         // Drop the columns that were only needed for sorting. The projection preserves the order.
-        let plan = plan.project(columns.iter().map(|column| column.expr.clone())).map_err(from_datafusion)?;
+        let plan = project(plan, columns.iter().map(|column| column.expr.clone()).collect())?;
         Ok(BoundQuery { plan: plan.build().map_err(from_datafusion)?, columns })
     }
 
@@ -280,6 +280,18 @@ impl Binder<'_> {
         }
         Ok(SortExpr::new(value.key()?, !descends, item.nulls_first))
     }
+}
+
+/// Adds a projection to `plan`. DataFusion's builder searches the whole plan for the qualifier of each column, so it is
+/// used only where columns have one: directly above a scan.
+fn project(plan: LogicalPlanBuilder, exprs: Vec<Df>) -> SqlResult<LogicalPlanBuilder> {
+    if plan.schema().iter().any(|(qualifier, _)| qualifier.is_some()) {
+        return plan.project(exprs).map_err(from_datafusion);
+    }
+
+    let input = Arc::new(plan.build().map_err(from_datafusion)?);
+    let projection = datafusion::logical_expr::Projection::try_new(exprs, input).map_err(from_datafusion)?;
+    Ok(LogicalPlan::Projection(projection).into())
 }
 
 /// Fails with 0A000 if `query` has a clause that the engine lacks.

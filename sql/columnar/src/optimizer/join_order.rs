@@ -89,7 +89,8 @@ fn project(plan: LogicalPlan, columns: Vec<Column>) -> Result<LogicalPlan> {
 }
 
 fn reads_only(expr: &Expr, schemas: &[&DFSchema]) -> bool {
-    expr.column_refs().into_iter().all(|column| schemas.iter().any(|schema| schema.has_column(column)))
+    let is_there = |column: &Column| schemas.iter().any(|schema| schema.has_column(column));
+    expr.try_as_col().map_or_else(|| expr.column_refs().into_iter().all(is_there), is_there)
 }
 
 fn can_reorder(plan: &LogicalPlan) -> bool {

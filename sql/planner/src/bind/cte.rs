@@ -4,7 +4,7 @@
 //! The analysed statement has a copy of the WITH query at each reference, which counts its levels from there. So a
 //! materialized query is planned from its first copy. Only a large one has no copies, and is planned from the WITH list.
 
-use std::{rc::Rc, sync::Arc};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult};
 use pg::tree::{self, CteRef, Expr, ExprKind, PastTable, Query, Relation};
@@ -39,9 +39,9 @@ impl Binder<'_, '_> {
     /// even if nothing references them.
     pub(super) fn with_ctes<T>(&mut self, query: &Query, work: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
         let first = self.ctes.len();
-        for (at, cte) in query.ctes.iter().enumerate() {
-            let later = &query.ctes[if query.recursive { 0 } else { at + 1 }..];
-            let is_shared = count_references_in(query, later, &cte.name) > 1;
+        let reference_counts = if query.ctes.is_empty() { Vec::new() } else { References::of(query).own };
+        for ((at, cte), reference_count) in query.ctes.iter().enumerate().zip(reference_counts) {
+            let is_shared = reference_count > 1;
             let may_inline = !cte.recursive && !cte.materialized.unwrap_or(is_shared);
             let visible = first + if query.recursive { query.ctes.len() } else { at };
             let name = cte.name.clone();
@@ -166,27 +166,52 @@ impl Binder<'_, '_> {
     }
 }
 
-/// Counts the references to the WITH query `name` in `query` and in the WITH queries `ctes`.
-fn count_references_in(query: &Query, ctes: &[tree::Cte], name: &str) -> usize {
-    let in_from = query.relations.iter().map(|relation| match (&relation.cte, &relation.subquery) {
-        (Some(reference), _) => usize::from(reference.name == name),
-        (None, inner) => inner.as_ref().map_or(0, |inner| count_references(inner, name)),
-    });
-    let parts =
-        ctes.iter().map(|cte| &*cte.query).chain(tree::write_clauses(query)).map(|part| count_references(part, name));
-    in_from.chain(parts).chain(query.exprs().into_iter().map(|expr| count_expr_references(expr, name))).sum()
+/// The numbers of references to WITH queries in a query and in its parts.
+#[derive(Default)]
+struct References<'q> {
+    /// For each item of the query's own WITH clause.
+    own: Vec<usize>,
+    /// For those of enclosing queries, by name.
+    outer: BTreeMap<&'q str, usize>,
 }
 
-/// Counts the references to the WITH query `name` in a nested query, except where its own WITH clause shadows the name.
-fn count_references(query: &Query, name: &str) -> usize {
-    match query.ctes.iter().position(|cte| cte.name == name) {
-        None => count_references_in(query, &query.ctes, name),
-        Some(_) if query.recursive => 0,
-        Some(at) => query.ctes[..=at].iter().map(|cte| count_references(&cte.query, name)).sum(),
+impl<'q> References<'q> {
+    fn of(query: &'q Query) -> Self {
+        let mut references = References::default();
+        for relation in &query.relations {
+            match (&relation.cte, &relation.subquery) {
+                (Some(reference), _) => *references.outer.entry(&reference.name).or_default() += 1,
+                (None, Some(inner)) => references.add_query(inner),
+                (None, None) => {}
+            }
+        }
+        tree::write_clauses(query).for_each(|clause| references.add_query(clause));
+        query.exprs().into_iter().for_each(|expr| references.add_expr(expr));
+
+        // With RECURSIVE an item sees all items, and otherwise only those before it.
+        if query.recursive {
+            query.ctes.iter().for_each(|cte| references.add_query(&cte.query));
+        }
+        for cte in query.ctes.iter().rev() {
+            references.own.push(references.outer.remove(cte.name.as_str()).unwrap_or(0));
+            if !query.recursive {
+                references.add_query(&cte.query);
+            }
+        }
+        references.own.reverse();
+        references
     }
-}
 
-fn count_expr_references(expr: &Expr, name: &str) -> usize {
-    let direct_readers = if let ExprKind::SubLink(link) = &expr.kind { count_references(&link.query, name) } else { 0 };
-    direct_readers + expr.children().into_iter().map(|operand| count_expr_references(operand, name)).sum::<usize>()
+    fn add_query(&mut self, inner: &'q Query) {
+        for (name, count) in References::of(inner).outer {
+            *self.outer.entry(name).or_default() += count;
+        }
+    }
+
+    fn add_expr(&mut self, expr: &'q Expr) {
+        if let ExprKind::SubLink(link) = &expr.kind {
+            self.add_query(&link.query);
+        }
+        expr.children().into_iter().for_each(|operand| self.add_expr(operand));
+    }
 }

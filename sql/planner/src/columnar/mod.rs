@@ -35,6 +35,9 @@ use crate::{
 const STARTUP: f64 = 500.0;
 /// The startup cost that each scanned table adds to a columnar plan, including the cost of joining it, in microseconds.
 const SCAN_STARTUP: f64 = 300.0;
+/// The columnar engine's cost to plan a block, divided by the cube of its joins and subqueries, in microseconds. Each
+/// pass visits all joins below each join, with all their columns.
+const PLANNING: f64 = 0.5;
 /// The columnar engine's cost to read one row, and to filter, join or aggregate it, in microseconds.
 const INPUT_ROW: f64 = 0.025;
 /// The width in bytes up to which a value adds nothing to the per-row cost `INPUT_ROW`. It is also the assumed width of
@@ -90,14 +93,15 @@ pub(crate) fn choose_engine(
         return None;
     }
 
-    let RowPlanSummary { scans, init_cost, nested_loops } = summarize(state, row_plan);
+    let RowPlanSummary { scans, init_cost, joins, nested_loops } = summarize(state, row_plan);
     let input_rows: f64 = scans.iter().map(|scan| input_rows(state, scan)).sum();
     if !is_forced && input_rows < MIN_ROWS {
         return None;
     }
 
     let width = state.estimator.width(offer.columns.iter().copied());
-    let startup = STARTUP + scans.iter().map(|scan| scan_cost(state, scan)).sum::<f64>();
+    let startup =
+        STARTUP + PLANNING * (joins as f64).powi(3) + scans.iter().map(|scan| scan_cost(state, scan)).sum::<f64>();
     let converted_rows = if stays_in_batches { 0.0 } else { rows.rows };
     let total = startup + converted_rows * (offer.columns.len() as f64 * OUTPUT_VALUE + width * OUTPUT_BYTE);
     let lower_bound = Estimate { rows: rows.rows, width, startup, total };
@@ -207,6 +211,8 @@ struct RowPlanSummary<'p> {
     scans: Vec<&'p Scan>,
     /// The cost of the subplans that run once, which the plan's own estimate leaves out.
     init_cost: f64,
+    /// The number of joins and subplans.
+    joins: usize,
     /// The number of joins and subplans that go through all rows of one input for each row of the other.
     nested_loops: usize,
 }
@@ -218,9 +224,11 @@ fn summarize<'p>(state: &'p PlannerState, root: &'p Node) -> RowPlanSummary<'p> 
     let mut ctes = BTreeSet::new();
     let mut subplans = BTreeSet::new();
     let mut init_cost = 0.0;
+    let mut joins = 0;
     let mut nested_loops = 0;
 
     while let Some(node) = nodes.pop() {
+        joins += usize::from(matches!(*node.kind, NodeKind::NestedLoop(_) | NodeKind::HashJoin(_)));
         nested_loops += usize::from(is_nested_loop(node));
         match &*node.kind {
             NodeKind::Scan(scan) => scans.push(scan),
@@ -245,7 +253,7 @@ fn summarize<'p>(state: &'p PlannerState, root: &'p Node) -> RowPlanSummary<'p> 
             }
         }
     }
-    RowPlanSummary { scans, init_cost, nested_loops }
+    RowPlanSummary { scans, init_cost, joins: joins + subplans.len(), nested_loops }
 }
 
 /// Returns whether `node` is a join that tests all inner rows for each outer row.
