@@ -246,7 +246,7 @@ impl Function {
         {
             return Ok(value);
         }
-        self.call(&[left.clone(), right.clone()], runtime)
+        self.call(&[super::copy_of(left)?, super::copy_of(right)?], runtime)
     }
 
     /// Calls a boolean operator. `None` is NULL.

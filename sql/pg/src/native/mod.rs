@@ -61,7 +61,7 @@ const AREAS: [&[Entry]; 11] = [
 /// What is known of some functions: their cost, and their body if it is our own.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry {
-    /// Separated by white space. A built-in function in the language SQL has no symbol, and is listed by its name.
+    /// Separated by white space. A function without a symbol, such as one in the language SQL, is listed by its name.
     symbols: &'static str,
     body: Body,
 }
@@ -111,7 +111,7 @@ pub(crate) fn cost_of(function: &catalog::Function) -> Cost {
 
 /// Returns the word by which an [`Entry`] names the function.
 fn symbol_of(function: &catalog::Function) -> &str {
-    if function.language == oids::SQL { &function.name } else { &function.source }
+    if function.language == oids::SQL || function.source.is_empty() { &function.name } else { &function.source }
 }
 
 /// Returns the body of the built-in function with this oid. It has no kernel if the function has no native code.
