@@ -188,7 +188,7 @@ impl RowWriter {
 
             check_room_to_send(datum, Format::Text)?;
             scratch.clear();
-            text::format(datum, self.types[at], &self.settings, &mut scratch);
+            text::try_format(datum, self.types[at], &self.settings, &mut scratch)?;
             self.layout.encoding.unwrap_or_default().fold_ascii(&mut scratch);
             self.write_field(at, &scratch, self.force_quote[at], out);
         }

@@ -297,12 +297,12 @@ impl<'a> Runtime<'a> {
         self.call_scope().transition_tables.iter().find(|table| table.name == name).map(|table| Arc::clone(&table.rows))
     }
 
-    /// Returns the text form of a non-NULL value, using the output function of the type `oid`.
+    /// Returns the text form of a non-NULL value, using the output function of the type `oid`. Fails with 54000 beyond
+    /// 1 GB, and like [`interrupt::allocate`](crate::interrupt::allocate).
     pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
         let mut text = Vec::new();
-        let (oid, value) = kernel::to_printable(oid, value, self);
-        rupg_func::output(oid, &value, self, &mut text)?;
-        String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
+        kernel::output(oid, value, self, &mut text)?;
+        kernel::text_buffer::finish(text)
     }
 
     /// Returns a copy of the session snapshot [`Runtime::session_snapshot`] with the current values of the settings

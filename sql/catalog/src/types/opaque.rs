@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pg::Value;
+use pg::{Value, interrupt::shielded};
 
 use super::{ColumnType, Datum, FormatSettings, PgType, Text, values};
 use crate::error::{SqlError, SqlResult};
@@ -71,8 +71,7 @@ pub fn parse(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
 /// Validates a value in binary format, and returns it as an opaque datum.
 pub fn receive(bytes: &Bytes, column_type: ColumnType, session_snapshot: &pg::SessionSnapshot) -> SqlResult<Datum> {
     let ColumnType { pg_type, type_mod } = column_type;
-    let value = pg::io::receive(pg_type.oid(), type_mod, bytes, session_snapshot)?;
-    pg::io::check_received(pg_type.oid(), &value)?;
+    let value = pg::io::receive_from_client(pg_type.oid(), type_mod, bytes, session_snapshot)?;
     check_domain(pg_type.oid(), &value, session_snapshot)?;
     Ok(Datum::Other(pg::stored::encode(pg_type.oid(), &value)?.into()))
 }
@@ -85,18 +84,33 @@ pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &m
 
     let session_snapshot = session_snapshot(settings);
     let text = values::opaque_value(bytes, pg_type)
-        .and_then(|value| Ok(pg::io::output(pg_type.oid(), &value, &session_snapshot)?));
+        .and_then(|value| Ok(shielded(|| pg::io::output(pg_type.oid(), &value, &session_snapshot))?));
     match text {
         Ok(text) => out.push_str(&text.unwrap_or_default()),
         Err(_) => out.push_str(&String::from_utf8_lossy(bytes)),
     }
 }
 
+/// Like [`format`], but fails with 53200 or 54000 if the text is too long, and with 57014 after a cancel.
+pub(super) fn try_format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &mut String) -> SqlResult<()> {
+    if let Some(text) = values::stored_text(bytes, pg_type) {
+        out.push_str(text);
+        return Ok(());
+    }
+
+    let value = values::opaque_value(bytes, pg_type)?;
+    let text = pg::io::output(pg_type.oid(), &value, &session_snapshot(settings))?.unwrap_or_default();
+    // The caller copies the text once more, into its message.
+    pg::interrupt::allocate(2 * text.len())?;
+    out.push_str(&text);
+    Ok(())
+}
+
 /// Appends the text form of a datum that has its own `Datum` variant, using its type's output function.
 pub fn output(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut String) {
     let oid = column_type.pg_type.oid();
     let text = values::value(datum, column_type)
-        .and_then(|value| Ok(pg::io::output(oid, &value, &session_snapshot(settings))?));
+        .and_then(|value| Ok(shielded(|| pg::io::output(oid, &value, &session_snapshot(settings)))?));
     debug_assert!(text.is_ok());
     out.push_str(&text.ok().flatten().unwrap_or_default());
 }

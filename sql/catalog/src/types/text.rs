@@ -123,6 +123,35 @@ pub fn format(datum: &Datum, column_type: ColumnType, settings: &FormatSettings,
     written.expect("a String takes everything");
 }
 
+/// Like [`format`], for a value that a client gets. A text can be far longer than its datum, so this fails with 53200 or
+/// 54000 if it is too long, and with 57014 after a cancel.
+pub fn try_format(
+    datum: &Datum,
+    column_type: ColumnType,
+    settings: &FormatSettings,
+    out: &mut String,
+) -> SqlResult<()> {
+    match datum {
+        Datum::Bytea(bytes) | Datum::Other(bytes) if column_type.is_opaque() && !column_type.pg_type.is_shown() => {
+            return opaque::try_format(bytes, column_type.pg_type, settings, out);
+        }
+        Datum::Text(_) => reserve_padding(column_type)?,
+        _ => {}
+    }
+    format(datum, column_type, settings, out);
+    Ok(())
+}
+
+/// Checks that there is memory for the blanks of a very wide `character(n)`, which its datum does not hold.
+pub(super) fn reserve_padding(column_type: ColumnType) -> SqlResult<()> {
+    const WIDE_CHARACTERS: usize = 4096;
+    let width = column_type.max_characters().filter(|_| column_type.pg_type == PgType::Bpchar).unwrap_or(0) as usize;
+    if width > WIDE_CHARACTERS {
+        pg::interrupt::allocate(2 * width)?;
+    }
+    Ok(())
+}
+
 /// Returns a value's text without insignificant padding: the trailing blanks of a `character`, or the trailing
 /// fractional zeros of a `numeric`.
 pub fn without_padding(datum: &Datum, pg_type: PgType) -> String {
@@ -146,7 +175,7 @@ fn format_long(datum: &Datum, column_type: ColumnType, settings: &FormatSettings
                 && let Some(n) = column_type.max_characters()
             {
                 let missing = (n as usize).saturating_sub(v.as_str().chars().count());
-                out.extend(std::iter::repeat_n(' ', missing));
+                out.push_str(&" ".repeat(missing));
             }
         }
         shown_datum if column_type.pg_type.is_shown() && shown_datum.as_shown().is_some() => {

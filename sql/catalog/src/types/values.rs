@@ -45,7 +45,7 @@ pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
         Datum::TimestampTz(v) => Value::TimestampTz(to_epoch(*v)),
         Datum::Bytea(v) if column_type.pg_type == PgType::Bytea => Value::Bytea(v.to_vec()),
         // A `Value` of type char(n) includes its trailing blanks.
-        Datum::Text(v) if column_type.pg_type == PgType::Bpchar => Value::Text(blank_pad(v, column_type)),
+        Datum::Text(v) if column_type.pg_type == PgType::Bpchar => Value::Text(blank_pad(v, column_type)?),
         Datum::Text(v) => Value::Text(v.as_str().to_owned()),
         Datum::Other(bytes) if !column_type.pg_type.is_shown() => opaque_value(bytes, column_type.pg_type)?,
         other => opaque_value(&binary::stored(other, column_type), column_type.pg_type)?,
@@ -72,10 +72,11 @@ pub fn stored_text(bytes: &[u8], pg_type: PgType) -> Option<&str> {
     }
 }
 
-fn blank_pad(text: &Text, column_type: ColumnType) -> String {
+fn blank_pad(text: &Text, column_type: ColumnType) -> SqlResult<String> {
+    super::text::reserve_padding(column_type)?;
     let mut padded = String::new();
     super::text::format(&Datum::Text(text.clone()), column_type, &FormatSettings::default(), &mut padded);
-    padded
+    Ok(padded)
 }
 
 /// Converts a `Value` to the datum representation of `column_type`. It is the one that a stored value is decoded to, so

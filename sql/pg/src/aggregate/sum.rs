@@ -1,10 +1,13 @@
 //! Sums, averages and variances (manual, tables 9.58 and 9.59).
 
-use bigdecimal::{BigDecimal, Signed, num_bigint::BigInt};
+use bigdecimal::{BigDecimal, Signed};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Numeric, NumericSign, Value};
 
-use crate::{compat::numeric, eval::fast_path::decimal::Decimal};
+use crate::{
+    eval::fast_path::decimal::Decimal,
+    native::numbers::{Scaled, integer_root},
+};
 
 /// The greatest scale (number of decimal places) among some inputs.
 #[derive(Clone, Copy, Default)]
@@ -61,6 +64,7 @@ impl Overflow {
     }
 
     fn add_finite(&mut self, number: Numeric) -> Result<()> {
+        crate::interrupt::step(self.finite_sum.as_ref().map_or(0, |sum| sum.digits().len()))?;
         self.finite_sum = Some(match &self.finite_sum {
             Some(sum) => sum.add(&number)?,
             None => number,
@@ -170,14 +174,14 @@ impl VarianceKind {
 pub(super) struct ExactVariance {
     value_sum: ExactSum,
     squares: ExactSum,
-    /// The sums for the inputs whose squares do not fit into a `numeric`.
+    /// The sums for the inputs that are too long to be squared as a `numeric`.
     wide_sums: Option<Box<WideSums>>,
 }
 
 /// The greatest scale of a `numeric`.
 const MAX_SCALE: u16 = 16_383;
-/// The greatest weight (base-10,000 digits before the point) at which any sum of squares fits into a `numeric`.
-const MAX_SQUARED_WEIGHT: i16 = 16_000;
+/// The most digits on either side of its point with which a number is squared as a `numeric`, in quadratic time.
+const MAX_SHORT_DIGITS: u16 = 400;
 
 /// The sum of some inputs and that of their squares, without the limits of `numeric`.
 #[derive(Clone, Default)]
@@ -189,7 +193,13 @@ struct WideSums {
 }
 
 fn to_big_decimal(number: &Numeric) -> Result<BigDecimal> {
-    numeric::numeric_text(number).parse().map_err(|_| super::wrong_input_error())
+    let Scaled { units, scale } = Scaled::of(number)?;
+    Ok(BigDecimal::new(units, scale))
+}
+
+fn to_scaled(number: BigDecimal) -> Scaled {
+    let (units, scale) = number.into_bigint_and_exponent();
+    Scaled { units, scale }
 }
 
 impl WideSums {
@@ -203,19 +213,17 @@ impl WideSums {
 
         // A quotient has at most 1,000 decimal places, so the digits that are cut off cannot change its rounding.
         let scale = (2 * self.greatest_scale.scale.max(sum.dscale())).min(MAX_SCALE);
-        let (digits, _) = numerator.with_scale(scale.into()).into_bigint_and_exponent();
+        let numerator = Scaled { units: to_scaled(numerator).units_at(scale.into())?, scale: scale.into() };
         let denominator = i128::from(count) * i128::from(count - i64::from(statistic.is_sample));
-        let variance =
-            numeric::numeric_from_digits(&digits, false, scale.into())?.div(&Numeric::from_integer(denominator))?;
+        let variance = numerator.to_numeric(scale.into())?.div(&Numeric::from_integer(denominator))?;
         if !statistic.is_deviation {
             return Ok(variance);
         }
 
-        // The root has the scale of the variance. Twice the root, cut off, tells how to round it.
-        let scale = variance.dscale();
-        let (digits, _) = to_big_decimal(&variance)?.with_scale(2 * i64::from(scale)).into_bigint_and_exponent();
-        let doubled = (digits * BigInt::from(4)).sqrt();
-        numeric::numeric_from_digits(&((doubled + BigInt::from(1)) / BigInt::from(2)), false, scale.into())
+        // The root has the scale of the variance.
+        let scale = i64::from(variance.dscale());
+        let units = integer_root(&Scaled::of(&variance)?.units_at(2 * (scale + 1))?)?;
+        Scaled { units, scale: scale + 1 }.to_numeric(scale)
     }
 }
 
@@ -267,10 +275,10 @@ impl ExactVariance {
     }
 }
 
-/// Returns the number if its square may not fit into a `numeric`.
+/// Returns the number if it has more than [`MAX_SHORT_DIGITS`].
 fn as_wide(value: &Value) -> Option<&Numeric> {
     let Value::Numeric(number) = value else { return None };
-    (number.dscale() > MAX_SCALE / 2 || number.weight() > MAX_SQUARED_WEIGHT).then_some(number)
+    (number.dscale() > MAX_SHORT_DIGITS || 4 * i32::from(number.weight()) > MAX_SHORT_DIGITS.into()).then_some(number)
 }
 
 fn square(value: &Value) -> Result<Value> {

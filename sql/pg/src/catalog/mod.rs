@@ -31,6 +31,7 @@ mod row;
 pub mod session_snapshot;
 mod stored_sql;
 pub mod types;
+pub(crate) mod zone_names;
 
 pub use self::{
     class::*,

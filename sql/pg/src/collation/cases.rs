@@ -87,6 +87,7 @@ impl Collator {
     /// Implements `initcap`. For ICU, a word goes on across an underscore, and across an apostrophe or a period between
     /// two letters or two digits (Unicode Standard Annex 29).
     pub(crate) fn initcap(self, text: &str) -> Result<String> {
+        crate::interrupt::allocate(2 * size_of::<char>() * text.len())?;
         let letters = Vec::from_iter(text.chars());
         let is_alphanumeric = |letter: char| {
             if self.is_simple_builtin() {
@@ -111,6 +112,7 @@ impl Collator {
         let mut result = String::new();
         let mut at = 0;
         while let Some(first) = letters.get(at) {
+            crate::interrupt::step(16)?;
             let is_word = is_alphanumeric(*first);
             let end = (at + 1..letters.len()).find(|at| !(is_word && continues(*at))).unwrap_or(letters.len());
             let initial: String = match special_titlecase(*first).filter(|_| self.follows_unicode()) {

@@ -7,10 +7,11 @@ use std::{
     sync::{PoisonError, RwLock},
 };
 
-use icu_collator::CollatorBorrowed;
+use icu_collator::{CollationKeySink, CollatorBorrowed};
 use rupg_common::{Error, Result, SqlState};
 
 use super::{CollationDefinition, LocaleProvider};
+use crate::interrupt;
 
 /// The version of the keys that this build computes. It must change with the versions of `icu_collator` and its data,
 /// with the options that a locale is translated to, and with `push_punctuation_level`. Indexes record it.
@@ -36,6 +37,29 @@ enum CollatorRules {
 /// The order of texts in a locale, or of rows that have such texts as fields. Equal definitions give equal collators.
 #[derive(Clone, Copy)]
 pub struct Collator(&'static CollatorEntry);
+
+/// Collects a sort key, and checks for interrupts as it grows.
+struct KeySink(Vec<u8>);
+
+impl CollationKeySink for KeySink {
+    type Error = Error;
+    type State = ();
+    type Output = ();
+
+    #[inline]
+    fn write(&mut self, (): &mut (), bytes: &[u8]) -> Result<()> {
+        /// The bytes of a key between two checks.
+        const STRIDE: usize = 4096;
+
+        let before = self.0.len();
+        self.0.extend_from_slice(bytes);
+        if self.0.len() / STRIDE == before / STRIDE { Ok(()) } else { interrupt::step(STRIDE) }
+    }
+
+    fn finish(&mut self, (): ()) -> Result<()> {
+        Ok(())
+    }
+}
 
 impl PartialEq for Collator {
     fn eq(&self, other: &Self) -> bool {
@@ -147,29 +171,39 @@ impl Collator {
         }
     }
 
-    /// Returns bytes that compare as the text does in the locale. None of them is zero.
-    pub(crate) fn sort_key(self, text: &str) -> Vec<u8> {
-        let mut key = Vec::with_capacity(3 * text.len() + 16);
+    /// Returns bytes that compare as the text does in the locale. None of them is zero. Fails like
+    /// [`interrupt::allocate`].
+    pub(crate) fn sort_key(self, text: &str) -> Result<Vec<u8>> {
+        /// The levels of a key are collected in buffers that grow, and then copied.
+        const BYTES_PER_BYTE: usize = 12;
+
+        interrupt::allocate(BYTES_PER_BYTE * text.len())?;
+        let mut key = KeySink(Vec::with_capacity(3 * text.len() + 16));
         if let CollatorRules::Locale(definition, collator) = &self.0.rules
             && definition.provider != LocaleProvider::Builtin
         {
-            let Ok(()) = collator.write_sort_key_to(text, &mut key);
+            collator.write_sort_key_to(text, &mut key)?;
             if definition.provider == LocaleProvider::Libc {
-                push_punctuation_level(text, &mut key);
+                push_punctuation_level(text, &mut key.0);
             }
         }
-        key
+        Ok(key.0)
     }
 
     /// Returns bytes that compare as the text does: its sort key, and under a deterministic collation also a zero byte
     /// and the text itself. Indexes store these bytes; see [`KEY_VERSION`].
     pub fn key(self, text: &str) -> Vec<u8> {
-        let mut key = self.sort_key(text);
+        interrupt::shielded(|| self.checked_key(text)).expect("only an interrupt fails a key")
+    }
+
+    /// Like [`Collator::key`], for a text of any length. Fails like [`interrupt::allocate`].
+    pub(crate) fn checked_key(self, text: &str) -> Result<Vec<u8>> {
+        let mut key = self.sort_key(text)?;
         if self.is_deterministic() {
             key.push(0);
             key.extend_from_slice(text.as_bytes());
         }
-        key
+        Ok(key)
     }
 
     /// Compares two texts as their [keys](Collator::key) compare, but computes these only if the locale finds a tie.

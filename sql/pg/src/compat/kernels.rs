@@ -14,7 +14,6 @@ use crate::{
         names::{self, NameResolver},
     },
     native,
-    parse::value_nesting,
 };
 
 /// The `pg_proc.oid` of each function, and its kernel.
@@ -38,8 +37,8 @@ const KERNELS: &[(u32, Kernel)] = &[
     (4086, find_object),
     (4093, find_object),
     (4195, find_object),
-    (6210, test_input::<6210>),
-    (6211, test_input::<6211>),
+    (6210, test_input),
+    (6211, test_input),
     (6317, to_regtypemod),
     (3757, |call, arguments| is_visible(oid::REGDICTIONARY, call, arguments)),
     (3758, |call, arguments| is_visible(oid::REGCONFIG, call, arguments)),
@@ -109,17 +108,10 @@ fn uuidv7<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
     Ok(Value::Uuid(uuid))
 }
 
-/// `pg_input_is_valid` and `pg_input_error_info` also apply the input functions of extensions, and the constraints of
-/// domains within rows.
-fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+/// `pg_input_is_valid` and `pg_input_error_info` read a text as a cast does, with the constraints of the domains in it.
+fn test_input(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(text), Value::Text(name)] = arguments else { return Ok(Value::Null) };
     let (type_oid, type_mod) = NameResolver::new(call.session).find_type(name)?;
-    if type_oid == oid::JSONPATH {
-        value_nesting::check_jsonpath(text.as_bytes())?;
-    }
-    if !crate::oids::is_user_defined(type_oid) && names::kind_of(type_oid).is_none() {
-        return call_builtin(OID, call, arguments);
-    }
 
     let error = match forms::input(type_oid, text, type_mod, call.session) {
         Ok(value) => call.session.input_checks(type_oid, &value)?,
@@ -159,8 +151,15 @@ fn call_enum_function<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> R
 
 /// Returns true for an error in the text of a value that `to_regclass`, `pg_input_is_valid` and their kin do not catch.
 fn is_hard(type_oid: u32, error: &Error) -> bool {
-    let is_bad_name = [SqlState::INVALID_PARAMETER_VALUE, SqlState::SYNTAX_ERROR].contains(&error.state());
-    error.state() == SqlState::FEATURE_NOT_SUPPORTED || (is_bad_name && names::kind_of(type_oid).is_some())
+    match error.state().as_str() {
+        "0A000" => type_oid != oid::JSONPATH,
+        "22003" => type_oid == oid::JSONPATH,
+        "22023" | "42601" => names::kind_of(type_oid).is_some(),
+        // A value beyond a limit of its type has no detail, unlike a call that the gate has refused.
+        "54000" => error.detail().is_some(),
+        // These say nothing of the text: no memory, no stack, a cancel, a failure of the system.
+        state => ["08", "40", "53", "54", "57", "58", "XX"].contains(&&state[..2]),
+    }
 }
 
 /// Converts the name of an object to the call's result type, such as `regclass`.

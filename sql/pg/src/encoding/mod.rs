@@ -116,6 +116,20 @@ impl Encoding {
         matches!(self.0, EncodingKind::Converted(at) if CONVERTED[at].2 != ByteLayout::Single)
     }
 
+    /// Returns the length of the whole characters at the start of `bytes` that take `least` bytes or a few more.
+    pub(crate) fn whole_characters(self, bytes: &[u8], least: usize) -> usize {
+        let mut length = 0;
+        if let EncodingKind::Converted(at) = self.0 {
+            while length < least.min(bytes.len()) {
+                length += CONVERTED[at].2.length(&bytes[length..]);
+            }
+        } else {
+            let continues = |byte: &&u8| **byte & 0xc0 == 0x80;
+            length = least + bytes.iter().skip(least).take(3).take_while(continues).count();
+        }
+        length.min(bytes.len())
+    }
+
     /// Returns what converting `bytes` needs; `None` if they stay as they are.
     fn conversion_table(self, bytes: &[u8]) -> Option<(ByteLayout, &'static ConversionTable)> {
         let EncodingKind::Converted(at) = self.0 else { return None };

@@ -195,13 +195,13 @@ impl SortOrder {
             }
             (None, encoding) => encoding.write(value, bytes)?,
             (Some(collator), encoding @ KeyEncoding::Jsonb) => {
-                encoding.write(&collator.to_sort_key_value(value, TextComparison::Jsonb), bytes)?
+                encoding.write(&collator.to_sort_key_value(value, TextComparison::Jsonb)?, bytes)?
             }
             (Some(collator), encoding @ KeyEncoding::BlankPadded) => {
-                encoding.write(&collator.to_sort_key_value(value, TextComparison::Padded), bytes)?
+                encoding.write(&collator.to_sort_key_value(value, TextComparison::Padded)?, bytes)?
             }
             (Some(collator), encoding) => {
-                encoding.write(&collator.to_sort_key_value(value, TextComparison::Plain), bytes)?
+                encoding.write(&collator.to_sort_key_value(value, TextComparison::Plain)?, bytes)?
             }
         }
 

@@ -208,6 +208,7 @@ fn jsonb_size(text: &str) -> Result<usize> {
     let mut outer = Vec::new();
     let mut items = Vec::<JsonItemSize>::new();
     while let Some((first, after)) = rest.split_first() {
+        crate::interrupt::step(1)?;
         let before = std::mem::replace(&mut rest, after);
         let word = || before.iter().position(|byte| b",]}".contains(byte)).unwrap_or(before.len());
         match first {

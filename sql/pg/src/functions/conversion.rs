@@ -4,7 +4,11 @@ use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::Value;
 
-use crate::encoding::Encoding;
+use crate::{
+    encoding::Encoding,
+    interrupt,
+    kernel::text_buffer::{PIECE_BYTES, append, finish},
+};
 
 /// The `pg_proc.oid` of `length(bytea, name)`.
 pub(crate) const LENGTH: u32 = 1713;
@@ -32,6 +36,36 @@ fn validate_and_decode(bytes: &[u8], from: Encoding) -> Result<Vec<u8>> {
     Ok(from.decode(bytes)?.into_owned())
 }
 
+/// Converts the first argument piece by piece, so that a cancel is seen. It is in the encoding `source`, if that is known.
+fn in_pieces(
+    source: Option<Encoding>,
+    arguments: &[Value],
+    convert: impl Fn(&[Value]) -> Result<Value>,
+) -> Result<Value> {
+    let (mut rest, is_text) = match arguments.first() {
+        Some(Value::Text(text)) => (text.as_bytes(), true),
+        Some(Value::Bytea(bytes)) => (&bytes[..], false),
+        _ => return convert(arguments),
+    };
+    let Some(source) = source.filter(|_| rest.len() > PIECE_BYTES) else { return convert(arguments) };
+
+    let mut out = Vec::new();
+    let mut gives_text = false;
+    while !rest.is_empty() {
+        interrupt::step(PIECE_BYTES)?;
+        let piece = rest.split_off(..source.whole_characters(rest, PIECE_BYTES)).unwrap_or_default().to_vec();
+        let piece = if is_text { Value::Text(finish(piece)?) } else { Value::Bytea(piece) };
+        match convert(&[&[piece], &arguments[1..]].concat())? {
+            Value::Bytea(bytes) => append(&mut out, &bytes)?,
+            text => {
+                gives_text = true;
+                append(&mut out, text.as_str().unwrap_or_default().as_bytes())?;
+            }
+        }
+    }
+    if gives_text { finish(out).map(Value::Text) } else { Ok(Value::Bytea(out)) }
+}
+
 pub(crate) fn length(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     match arguments {
         [Value::Bytea(bytes), name] if let Some(encoding) = multibyte_encoding(name) => {
@@ -42,26 +76,26 @@ pub(crate) fn length(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 pub(crate) fn convert_from(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    match arguments {
+    in_pieces(arguments.get(1).and_then(encoding_by_name), arguments, |arguments| match arguments {
         [Value::Bytea(bytes), name] if let Some(from) = multibyte_encoding(name) => {
             Ok(Value::Text(String::from_utf8_lossy(&validate_and_decode(bytes, from)?).into_owned()))
         }
         _ => call_builtin(CONVERT_FROM, call, arguments),
-    }
+    })
 }
 
 pub(crate) fn convert_to(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    match arguments {
+    in_pieces(Some(Encoding::default()), arguments, |arguments| match arguments {
         [Value::Text(text), name] if let Some(to) = multibyte_encoding(name) => {
             Ok(Value::Bytea(to.encode(text.as_bytes())?.into_owned()))
         }
         _ => call_builtin(CONVERT_TO, call, arguments),
-    }
+    })
 }
 
 pub(crate) fn convert(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let is_utf8 = |name: &Value| encoding_by_name(name) == Some(Encoding::default());
-    match arguments {
+    in_pieces(arguments.get(1).and_then(encoding_by_name), arguments, |arguments| match arguments {
         [Value::Bytea(bytes), from, to]
             if let Some(from) = multibyte_encoding(from)
                 && is_utf8(to) =>
@@ -77,5 +111,5 @@ pub(crate) fn convert(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             Ok(Value::Bytea(to.encode(bytes)?.into_owned()))
         }
         _ => call_builtin(CONVERT, call, arguments),
-    }
+    })
 }

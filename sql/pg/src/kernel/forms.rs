@@ -12,7 +12,11 @@ use super::{
     element_type, input_values, names,
     types::register_type,
 };
-use crate::{catalog, parse::value_nesting};
+use crate::{
+    catalog, interrupt,
+    native::system::{name_cost, type_io},
+    parse::value_nesting,
+};
 
 /// Transforms one value of an extension-defined type, given as its output text. `None` leaves the value unchanged.
 pub(crate) type ValueTransform<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
@@ -62,26 +66,28 @@ pub(crate) fn check_typmod(type_oid: u32, mut value: Value, type_mod: i32) -> Re
     Ok(value)
 }
 
-/// Parses the text form of a value of any type. The constraints of domains are not checked.
+/// Parses the text form of a value of any type. The constraints of domains are not checked. Fails like the type's
+/// input function, and like [`Cost::admit`](crate::native::Cost::admit).
 pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
     let (base_oid, type_mod) =
         if type_oid < FIRST_OTHER_TYPE { (type_oid, type_mod) } else { catalog::base_type(type_oid, type_mod) };
     if let Some(kind) = names::kind_of(base_oid) {
+        name_cost(text.len()).admit()?;
         return names::input(kind, text, session);
     }
     if let Some(base) = find_by_oid(base_oid) {
+        interrupt::allocate(type_io::EXTENSION_FACTOR * text.len())?;
         return check_typmod(base_oid, Value::Text((base.input)(text)?), type_mod);
     }
     if base_oid == oid::JSONPATH {
         value_nesting::check_jsonpath(text.as_bytes())?;
-        return rupg_func::input(base_oid, text, type_mod, session);
     }
 
     register_type(type_oid);
     if let Some(value) = crate::native::arrays::input(base_oid, text, type_mod, session)? {
         return Ok(value);
     }
-    let value = rupg_func::input(base_oid, text, type_mod, session)?;
+    let value = type_io::input(base_oid, text, type_mod, session)?;
     input_values::validate_parsed(base_oid, text, value)
 }
 

@@ -9,6 +9,7 @@
 //!   modifiers       type modifiers and the names of types
 //!   base_type       the base types of extensions
 //!   forms           the text and binary forms of values that contain any of these
+//!   text_output     the text form of any value, in a `text_buffer` that checks its growth
 //!   printable       prepares a value for a kernel that prints it
 //! ```
 
@@ -19,11 +20,14 @@ pub(crate) mod kernel_catalog;
 mod modifiers;
 pub(crate) mod names;
 mod printable;
+pub(crate) mod text_buffer;
+mod text_output;
 pub(crate) mod types;
 
 pub(crate) use self::{
     forms::input,
     printable::{may_print, printable_arguments, to_printable},
+    text_output::output,
 };
 pub use self::{
     input_values::set_uncommitted_label_test,

@@ -238,7 +238,7 @@ impl NameResolver {
             _ if kind == RegKind::Operator && item.eq_ignore_ascii_case("none") => Ok(0),
             _ => self.find_type(item).map(|(type_oid, _)| type_oid),
         };
-        let types = items.iter().map(type_of).collect::<Result<Vec<_>>>()?;
+        let types = items.iter().take(MAX_ARGUMENTS + 1).map(type_of).collect::<Result<Vec<_>>>()?;
 
         let too_many = Error::new(SqlState::TOO_MANY_ARGUMENTS, "too many arguments");
         match (kind, types.len()) {

@@ -4,7 +4,12 @@
 //! also inside arrays and rows: the name of an object, a `pg_lsn`, which PostgreSQL 19 pads with zeros, and the values
 //! of the statistics tables. Rows of system relations get the field names of PostgreSQL 18.
 
-use std::{borrow::Cow, cell::LazyCell, sync::Arc};
+use std::{
+    borrow::Cow,
+    cell::{LazyCell, RefCell},
+    collections::BTreeMap,
+    sync::Arc,
+};
 
 use rupg_func::Session;
 use rupg_types::{Value, oid};
@@ -15,6 +20,10 @@ use crate::{
     oids,
 };
 
+/// The `pg_proc.oid` of the functions that print their arguments by [`output`](super::output), which prepares each part
+/// by itself: `quote_literal`, `quote_nullable`, the two `||`, `concat`, `concat_ws` and `format`.
+const USERS_OF_OUTPUT: [u32; 7] = [1285, 1290, 2003, 2004, 3058, 3059, 3539];
+
 /// Returns true if a call with these argument types may need [`printable_arguments`]: the built-in function converts
 /// its arguments to text or JSON, like `concat` or `to_json`.
 pub(crate) fn may_print(function: u32, result: u32, types: &[u32]) -> bool {
@@ -22,6 +31,7 @@ pub(crate) fn may_print(function: u32, result: u32, types: &[u32]) -> bool {
         |type_oid: &u32| catalog::type_of(*type_oid).is_some_and(|row| matches!(row.kind, TypeKind::Pseudo));
     let takes_any_type = || catalog::function(function).is_some_and(|row| row.input_types.iter().any(is_pseudo_type));
     !oids::is_user_defined(function)
+        && !USERS_OF_OUTPUT.contains(&function)
         && (result == oid::CSTRING || matches!(result, oid::TEXT | oid::JSON | oid::JSONB) && takes_any_type())
         && types.iter().any(|type_oid| may_be_replaced(*type_oid))
 }
@@ -50,9 +60,11 @@ pub(crate) fn to_printable<'v>(type_oid: u32, value: &'v Value, session: &dyn Se
     }
     let mut value = value.clone();
     let scope = LazyCell::new(|| (catalog::current(), session.schemas()));
-    let name_of = |kind, object| {
+    let known_names = RefCell::new(BTreeMap::new());
+    let name_of = |kind: rupg_types::RegKind, object| {
         let (catalog, schemas): &(Arc<dyn Catalog>, Vec<String>) = &scope;
-        names::output(kind, object, &**catalog, schemas)
+        let search = || names::output(kind, object, &**catalog, schemas);
+        known_names.borrow_mut().entry((kind.oid(), object)).or_insert_with(search).clone()
     };
     (replace(type_oid, &mut value, &name_of), Cow::Owned(value))
 }

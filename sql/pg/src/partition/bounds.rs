@@ -369,7 +369,9 @@ impl PartitionBounds {
     fn to_bound_form<'v>(&self, key: usize, value: &'v Value) -> Cow<'v, Value> {
         match self.collators.get(key) {
             Some(Some(collator)) => {
-                Cow::Owned(collator.to_sort_key_value(value, collations::runtime::text_form(self.order_types[key])))
+                let form = collations::runtime::text_form(self.order_types[key]);
+                let key = crate::interrupt::shielded(|| collator.to_sort_key_value(value, form));
+                Cow::Owned(key.expect("only an interrupt fails a key"))
             }
             _ => Cow::Borrowed(value),
         }

@@ -1,12 +1,15 @@
 //! Converts values to and from their text and binary forms outside statements, and parses type names.
 
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
-use rupg_common::{Error, Result};
-use rupg_pgcatalog::builtin;
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin::{self, TypeRow};
 use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, range_recv};
 
-use super::any_array;
+use super::{
+    any_array,
+    binary_parts::{BinaryLayout, ScalarConversion, layout},
+};
 use crate::{
     SessionSnapshot,
     catalog::{
@@ -15,7 +18,9 @@ use crate::{
     },
     extensions::base_type::forms,
     functions::domains,
+    interrupt,
     kernel::{self, register_type},
+    native::{Estimate, system::type_io},
     oids::FIRST_USER,
     parse::value_nesting,
     runtime::Runtime,
@@ -32,7 +37,7 @@ pub fn input(oid: u32, type_mod: i32, text: &str, session_snapshot: &SessionSnap
 }
 
 /// Like `input`, with a fast path for types that need no session: booleans, integers, floats, `oid`, `bytea` and
-/// `uuid`.
+/// `uuid`. It does not check for interrupts.
 pub fn plain_input(type_oid: u32, text: &str) -> Result<Value> {
     let value = match type_oid {
         oid::BOOL => rupg_types::bool_in(text).map(Value::Bool),
@@ -44,15 +49,48 @@ pub fn plain_input(type_oid: u32, text: &str) -> Result<Value> {
         oid::OID => rupg_types::oid_in(text).map(Value::Oid),
         oid::BYTEA => rupg_types::bytea_in(text).map(Value::Bytea),
         oid::UUID => rupg_types::uuid_in(text).map(Value::Uuid),
-        _ => return input(type_oid, -1, text, &SessionSnapshot::default()),
+        _ => return interrupt::shielded(|| input(type_oid, -1, text, &SessionSnapshot::default())),
     };
     value.map_err(rupg_func::type_error)
 }
 
-/// Checks a value that a client has sent in binary format, as [`input`] checks text. Fails with 55P04 for an enum label
+/// Like [`receive`], for a value that a client has sent. It admits the cost first, and checks the value as [`input`]
+/// checks text. Fails with 53200 without the memory, with 54001 for too many levels, and with 55P04 for an enum label
 /// that is not committed yet.
-pub fn check_received(oid: u32, value: &Value) -> Result<()> {
-    kernel::input_values::check(oid, value)
+pub fn receive_from_client(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &SessionSnapshot) -> Result<Value> {
+    /// A part takes at least four bytes, and becomes a [`Value`] in a list that doubles as it grows.
+    const CONTAINER_FACTOR: usize = 16;
+
+    let runtime = Runtime::for_type(session_snapshot, oid);
+    let cost = ReceiveCost { runtime: &runtime, type_mod: below_domains(oid, type_mod).1, bytes: Cell::new(0.0) };
+    if !matches!(layout(oid)?, BinaryLayout::Scalar(_)) {
+        cost.bytes.set((bytes.len() * CONTAINER_FACTOR) as f64);
+    }
+    // The receive function has a better message for malformed bytes.
+    if let Err(error) = cost.convert_value(oid, bytes, &mut Vec::new(), 0)
+        && error.state() != SqlState::INVALID_BINARY_REPRESENTATION
+    {
+        return Err(error);
+    }
+    Estimate::of_bytes(cost.bytes.get()).admit()?;
+
+    let value = receive(oid, type_mod, bytes, session_snapshot)?;
+    kernel::input_values::check(oid, &value).map(|()| value)
+}
+
+/// Adds up the memory that the scalars in a binary form take when they are decoded.
+struct ReceiveCost<'a> {
+    runtime: &'a Runtime<'a>,
+    type_mod: i32,
+    bytes: Cell<f64>,
+}
+
+impl ScalarConversion for ReceiveCost<'_> {
+    fn convert_scalar(&self, scalar_type: &TypeRow, bytes: &[u8], _: &mut Vec<u8>) -> Result<()> {
+        let cost = type_io::receive_cost(scalar_type, bytes, self.type_mod, self.runtime);
+        self.bytes.set(self.bytes.get() + cost.bytes);
+        Estimate { steps: cost.steps + 1.0, bytes: 0.0 }.admit()
+    }
 }
 
 /// Checks a value of an extension-defined type against its type modifier, and fails if it does not fit.
@@ -149,9 +187,9 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
         // PostgreSQL can send the following three kinds of value but refuses to receive them. FlareDB must decode them,
         // because tables and results store the binary form.
         _ if matches!(oid, oid::OIDVECTOR | oid::INT2VECTOR) && bytes.len() == EMPTY_VECTOR_BYTES => {
-            input(oid, type_mod, "", session_snapshot)
+            plain_input(oid, "")
         }
-        None if oid == oid::TSQUERY && bytes == EMPTY_QUERY => input(oid, type_mod, "", session_snapshot),
+        None if oid == oid::TSQUERY && bytes == EMPTY_QUERY => plain_input(oid, ""),
         None if oid == oid::TIMETZ
             && let Some(value) = receive_large_zone_timetz(bytes) =>
         {

@@ -74,10 +74,10 @@ pub(crate) fn implementation(function: u32) -> Option<Implementation> {
 pub(crate) fn fast_path(function: u32, type_oid: u32) -> Option<FastImplementation> {
     match (function.checked_sub(OWN_FUNCTIONS)?, type_oid) {
         (KEY_FUNCTION, oid::TEXT | oid::VARCHAR) => {
-            Some(|text, id, _| Some(Value::Bytea(Collator::from_argument(id)?.key(text.as_str()?))))
+            Some(|text, id, _| Collator::from_argument(id)?.checked_key(text.as_str()?).ok().map(Value::Bytea))
         }
         (PREFIX_FUNCTION, oid::TEXT | oid::VARCHAR) => {
-            Some(|text, id, _| Some(Collator::from_argument(id)?.add_key_prefixes(text, TextComparison::Plain)))
+            Some(|text, id, _| Collator::from_argument(id)?.add_key_prefixes(text, TextComparison::Plain).ok())
         }
         _ => None,
     }
@@ -113,15 +113,15 @@ fn collator_argument(arguments: &[Value]) -> Result<Collator> {
 fn call_unary(
     call: &Call<'_>,
     arguments: &[Value],
-    compute: fn(Collator, &Value, TextComparison) -> Value,
+    compute: fn(Collator, &Value, TextComparison) -> Result<Value>,
 ) -> Result<Value> {
-    Ok(compute(collator_argument(arguments)?, arguments.first().unwrap_or(&Value::Null), argument_text_form(call)))
+    compute(collator_argument(arguments)?, arguments.first().unwrap_or(&Value::Null), argument_text_form(call))
 }
 
 fn null_if(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ([left, right, _], collator) = (arguments, collator_argument(arguments)?) else { return Ok(Value::Null) };
-    let is_equal = collator.to_sort_key_value(left, argument_text_form(call))
-        == collator.to_sort_key_value(right, argument_text_form(call));
+    let is_equal = collator.to_sort_key_value(left, argument_text_form(call))?
+        == collator.to_sort_key_value(right, argument_text_form(call))?;
     Ok(if is_equal { Value::Null } else { left.clone() })
 }
 
@@ -130,7 +130,7 @@ fn greatest_or_least(call: &Call<'_>, arguments: &[Value], beats: fn(&[u8], &[u8
     let collator = collator_argument(arguments)?;
     let mut best = None::<(Vec<u8>, &Value)>;
     for value in &arguments[..arguments.len() - 1] {
-        if let Value::Bytea(key) = collator.to_sort_key_value(value, argument_text_form(call))
+        if let Value::Bytea(key) = collator.to_sort_key_value(value, argument_text_form(call))?
             && best.as_ref().is_none_or(|(best_key, _)| beats(&key, best_key))
         {
             best = Some((key, value));

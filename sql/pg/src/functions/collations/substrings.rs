@@ -8,22 +8,26 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_types::{Array, Value};
 
-use crate::collation::Collator;
+use crate::{
+    collation::Collator,
+    interrupt,
+    kernel::text_buffer::{append, finish},
+};
+
+/// The steps that comparing one byte of a text takes.
+const STEPS_PER_BYTE: usize = 16;
 
 /// A text that is searched under a collation. Positions are byte offsets.
 struct Haystack<'a> {
-    call: &'a Call<'a>,
     collator: Collator,
     text: &'a str,
 }
 
 impl<'a> Haystack<'a> {
     /// Reads the arguments of a call: the text, what is searched for, any others, and the collator.
-    fn of_call(call: &'a Call<'a>, arguments: &'a [Value]) -> Result<(Self, &'a str)> {
+    fn of_call(arguments: &'a [Value]) -> Result<(Self, &'a str)> {
         match (arguments, arguments.last().and_then(Collator::from_argument)) {
-            ([Value::Text(text), Value::Text(needle), ..], Some(collator)) => {
-                Ok((Haystack { call, collator, text }, needle))
-            }
+            ([Value::Text(text), Value::Text(needle), ..], Some(collator)) => Ok((Haystack { collator, text }, needle)),
             _ => Err(Error::internal("a search without its texts or its collator")),
         }
     }
@@ -35,9 +39,14 @@ impl<'a> Haystack<'a> {
 
     /// Returns the ends, ascending, of the substrings that begin at `start`, are not empty and equal `needle`.
     fn match_ends(&self, start: usize, needle: &str) -> Result<Vec<usize>> {
-        self.call.session.interrupted()?;
-        let is_match = |end: &usize| self.collator.compare(&self.text[start..*end], needle).is_eq();
-        Ok(self.character_ends(start).filter(is_match).collect())
+        let mut ends = Vec::new();
+        for end in self.character_ends(start) {
+            interrupt::step(STEPS_PER_BYTE * (end - start).min(needle.len()))?;
+            if self.collator.compare(&self.text[start..end], needle).is_eq() {
+                ends.push(end);
+            }
+        }
+        Ok(ends)
     }
 
     /// Returns up to `most` matches that do not overlap, from the left. Each is as long as possible.
@@ -86,14 +95,15 @@ impl<'a> Haystack<'a> {
         let mut literal = String::new();
         let mut signs = pattern.chars();
         while let Some(sign) = signs.next() {
+            interrupt::step(1)?;
             if sign == '\\' {
                 let message = "LIKE pattern must not end with escape character";
                 literal.push(signs.next().ok_or_else(|| Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, message))?);
             } else if matches!(sign, '%' | '_') {
                 let starts = self.after_literal(reached, &std::mem::take(&mut literal))?;
                 reached = match starts.first().copied() {
-                    Some(first) if sign == '%' => self.character_ends(first).chain([first]).collect(),
-                    _ => starts.into_iter().filter_map(|start| self.character_ends(start).next()).collect(),
+                    Some(first) if sign == '%' => positions(self.character_ends(first).chain([first]))?,
+                    _ => positions(starts.into_iter().filter_map(|start| self.character_ends(start).next()))?,
                 };
             } else {
                 literal.push(sign);
@@ -104,31 +114,45 @@ impl<'a> Haystack<'a> {
     }
 }
 
+fn positions(all: impl Iterator<Item = usize>) -> Result<BTreeSet<usize>> {
+    let mut set = BTreeSet::new();
+    for position in all {
+        interrupt::step(STEPS_PER_BYTE)?;
+        set.insert(position);
+    }
+    Ok(set)
+}
+
 /// Implements LIKE if `MATCHES` is true, and else NOT LIKE.
-pub(super) fn like<const MATCHES: bool>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (haystack, pattern) = Haystack::of_call(call, arguments)?;
+pub(super) fn like<const MATCHES: bool>(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (haystack, pattern) = Haystack::of_call(arguments)?;
     Ok(Value::Bool(haystack.is_like(pattern)? == MATCHES))
 }
 
 /// Implements `strpos` and POSITION.
-pub(super) fn position(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (haystack, needle) = Haystack::of_call(call, arguments)?;
+pub(super) fn position(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (haystack, needle) = Haystack::of_call(arguments)?;
     let start = if needle.is_empty() { Some(0) } else { haystack.matches(needle, 1)?.pop().map(|found| found.start) };
     Ok(Value::Int4(start.map_or(0, |start| haystack.text[..start].chars().count() as i32 + 1)))
 }
 
 /// Implements `replace`. Fails with 53200 if the result would exceed the memory limit.
-pub(super) fn replace(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (haystack, needle) = Haystack::of_call(call, arguments)?;
+pub(super) fn replace(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (haystack, needle) = Haystack::of_call(arguments)?;
     let parts = haystack.split(needle)?;
     let replacement = arguments.get(2).and_then(Value::as_str).unwrap_or_default();
-    crate::functions::interrupt::check_allocation(parts.len().saturating_mul(replacement.len()))?;
-    Ok(Value::Text(parts.join(replacement)))
+
+    let mut out = Vec::new();
+    for (at, part) in parts.into_iter().enumerate() {
+        append(&mut out, if at == 0 { &[] } else { replacement.as_bytes() })?;
+        append(&mut out, part.as_bytes())?;
+    }
+    finish(out).map(Value::Text)
 }
 
 /// Implements `split_part`. Fails with 22023 for the field number 0.
-pub(super) fn split_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (haystack, delimiter) = Haystack::of_call(call, arguments)?;
+pub(super) fn split_part(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (haystack, delimiter) = Haystack::of_call(arguments)?;
     let mut parts = haystack.split(delimiter)?.into_iter();
     let part = match arguments.get(2).and_then(Value::as_i64).unwrap_or(0) {
         0 => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "field position must not be zero")),
@@ -139,7 +163,7 @@ pub(super) fn split_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> 
 }
 
 /// Implements `string_to_array`, which is not strict. A NULL delimiter splits the text into its characters.
-pub(super) fn string_to_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+pub(super) fn string_to_array(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ([Value::Text(text), delimiter, rest @ .., _], Some(collator)) =
         (arguments, arguments.last().and_then(Collator::from_argument))
     else {
@@ -148,14 +172,18 @@ pub(super) fn string_to_array(call: &Call<'_>, arguments: &[Value]) -> Result<Va
 
     let parts: Vec<&str> = match delimiter.as_str() {
         _ if text.is_empty() => Vec::new(),
-        Some(delimiter) => Haystack { call, collator, text }.split(delimiter)?,
-        None => text.split_inclusive(|_: char| true).collect(),
+        Some(delimiter) => Haystack { collator, text }.split(delimiter)?,
+        None => {
+            interrupt::allocate(text.len() * (2 * size_of::<&str>() + 2 * size_of::<Value>()))?;
+            text.split_inclusive(|_: char| true).collect()
+        }
     };
 
     let null_text = rest.first().and_then(Value::as_str);
     let element = |part: &str| {
+        interrupt::step(STEPS_PER_BYTE * part.len())?;
         let is_null = null_text.is_some_and(|null_text| collator.compare(part, null_text).is_eq());
-        (!is_null).then(|| Value::text(part))
+        Ok((!is_null).then(|| Value::text(part)))
     };
-    Ok(Value::Array(Box::new(Array::one(parts.into_iter().map(element).collect()))))
+    Ok(Value::Array(Box::new(Array::one(parts.into_iter().map(element).collect::<Result<_>>()?))))
 }

@@ -1,9 +1,11 @@
 //! Collation keys of whole values: texts, `jsonb`, and the arrays and rows that contain them.
 
+use rupg_common::Result;
 use rupg_types::{JsonItem, JsonTree, Record, Value, oid};
 
 use crate::{
     collation::{Collator, KEY_FUNCTION},
+    interrupt,
     node::Expr,
 };
 
@@ -31,7 +33,7 @@ impl TextComparison {
 }
 
 /// Computes the replacement of a text from its collator and its form.
-type TextMapping<'a> = &'a dyn Fn(Collator, &str, TextComparison) -> Value;
+type TextMapping<'a> = &'a dyn Fn(Collator, &str, TextComparison) -> Result<Value>;
 
 impl Collator {
     /// Builds the expression that replaces each text in the value of `operand` with its [`Collator::key`].
@@ -41,50 +43,52 @@ impl Collator {
     }
 
     /// Replaces each text within a value with its [`Collator::key`]. The result has the type [`key_type`], and compares
-    /// bytewise as the value does under the collation.
-    pub(crate) fn to_sort_key_value(self, value: &Value, form: TextComparison) -> Value {
+    /// bytewise as the value does under the collation. Fails like [`interrupt::allocate`].
+    pub(crate) fn to_sort_key_value(self, value: &Value, form: TextComparison) -> Result<Value> {
         let key = |collator: Collator, text: &str, form| match form {
-            TextComparison::Jsonb => Value::Text(collator.with_prefix(text, form)),
-            TextComparison::Padded => Value::Bytea(collator.key(text.trim_end_matches(' '))),
-            TextComparison::Caseless => Value::Bytea(collator.key(&fold_case(text))),
-            TextComparison::Plain => Value::Bytea(collator.key(text)),
+            TextComparison::Jsonb => collator.with_prefix(text, form).map(Value::Text),
+            TextComparison::Padded => collator.checked_key(text.trim_end_matches(' ')).map(Value::Bytea),
+            TextComparison::Caseless => collator.checked_key(&fold_case(text)).map(Value::Bytea),
+            TextComparison::Plain => collator.checked_key(text).map(Value::Bytea),
         };
         self.map_collated_texts(value, form, &key, key_type)
     }
 
     /// Puts the sort key in hexadecimal digits and a blank before each text within a value. The results keep their
     /// type, and their bytes have the order of the collation. [`Collator::strip_key_prefixes`] restores the value.
-    pub(crate) fn add_key_prefixes(self, value: &Value, form: TextComparison) -> Value {
+    pub(crate) fn add_key_prefixes(self, value: &Value, form: TextComparison) -> Result<Value> {
         self.map_collated_texts(
             value,
             form,
-            &|collator, text, form| Value::Text(collator.with_prefix(text, form)),
+            &|collator, text, form| collator.with_prefix(text, form).map(Value::Text),
             |type_oid| type_oid,
         )
     }
 
     /// Undoes [`Collator::add_key_prefixes`].
-    pub(crate) fn strip_key_prefixes(self, value: &Value, form: TextComparison) -> Value {
+    pub(crate) fn strip_key_prefixes(self, value: &Value, form: TextComparison) -> Result<Value> {
         let rest = |text: &str| text.split_once(' ').map_or(text, |(_, rest)| rest).to_owned();
         let change = |_: Collator, text: &str, form| match form {
-            TextComparison::Jsonb => Value::Text(map_json_strings(text, |literal| format!("\"{}", rest(literal)))),
-            _ => Value::Text(rest(text)),
+            TextComparison::Jsonb => {
+                map_json_strings(text, |literal| Ok(format!("\"{}", rest(literal)))).map(Value::Text)
+            }
+            _ => Ok(Value::Text(rest(text))),
         };
         self.map_collated_texts(value, form, &change, |type_oid| type_oid)
     }
 
-    fn with_prefix(self, text: &str, form: TextComparison) -> String {
+    fn with_prefix(self, text: &str, form: TextComparison) -> Result<String> {
         let key = match form {
             TextComparison::Plain => self.sort_key(text),
             TextComparison::Padded => self.sort_key(text.trim_end_matches(' ')),
             TextComparison::Caseless => self.sort_key(&fold_case(text)),
             TextComparison::Jsonb => {
                 let prefixed =
-                    |literal: &str| with_hex_key(&self.sort_key(&unescape_json_string(literal)), &literal[1..]);
-                return map_json_strings(text, |literal| format!("\"{}", prefixed(literal)));
+                    |literal: &str| with_hex_key(&self.sort_key(&unescape_json_string(literal))?, &literal[1..]);
+                return map_json_strings(text, |literal| Ok(format!("\"{}", prefixed(literal)?)));
             }
         };
-        with_hex_key(&key, text)
+        with_hex_key(&key?, text)
     }
 
     /// Returns a value with `change` applied to each of its texts that has a collator. `changed_type` gives the new
@@ -95,13 +99,15 @@ impl Collator {
         form: TextComparison,
         change: TextMapping<'_>,
         changed_type: fn(u32) -> u32,
-    ) -> Value {
-        match value {
-            Value::Text(text) => change(self, text, form),
+    ) -> Result<Value> {
+        interrupt::step(16)?;
+        Ok(match value {
+            Value::Text(text) => change(self, text, form)?,
             Value::Array(array) => {
+                interrupt::allocate(crate::eval::value_bytes(value))?;
                 let mut array = array.clone();
                 for element in array.values.iter_mut().flatten() {
-                    *element = self.map_collated_texts(element, form, change, changed_type);
+                    *element = self.map_collated_texts(element, form, change, changed_type)?;
                 }
                 Value::Array(array)
             }
@@ -118,14 +124,14 @@ impl Collator {
                             TextComparison::for_type(*field_type),
                             change,
                             changed_type,
-                        );
+                        )?;
                         *field_type = changed_type(*field_type);
                     }
                 }
                 Value::Record(Box::new(row))
             }
             other => other.clone(),
-        }
+        })
     }
 }
 
@@ -135,17 +141,20 @@ fn fold_case(text: &str) -> String {
 }
 
 /// Returns `key` in hexadecimal digits, a blank, and `text`.
-fn with_hex_key(key: &[u8], text: &str) -> String {
+fn with_hex_key(key: &[u8], text: &str) -> Result<String> {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut all = String::with_capacity(2 * key.len() + 1 + text.len());
+    let length = 2 * key.len() + 1 + text.len();
+    interrupt::allocate(length)?;
+    let mut all = String::with_capacity(length);
     for byte in key {
+        interrupt::step(1)?;
         all.extend([byte >> 4, byte & 15].map(|digit| char::from(DIGITS[usize::from(digit)])));
     }
-    all + " " + text
+    Ok(all + " " + text)
 }
 
 /// Returns a JSON text with `change` applied to each of its string literals, quotes included.
-fn map_json_strings(json: &str, change: impl Fn(&str) -> String) -> String {
+fn map_json_strings(json: &str, change: impl Fn(&str) -> Result<String>) -> Result<String> {
     let mut changed = String::with_capacity(json.len());
     let mut rest = json;
     while let Some(start) = rest.find('"') {
@@ -158,10 +167,10 @@ fn map_json_strings(json: &str, change: impl Fn(&str) -> String) -> String {
         };
         let Some(length) = rest[start..].bytes().position(is_closing) else { break };
 
-        changed.extend([&rest[..start], &change(&rest[start..=start + length])]);
+        changed.extend([&rest[..start], &change(&rest[start..=start + length])?]);
         rest = &rest[start + length + 1..];
     }
-    changed + rest
+    Ok(changed + rest)
 }
 
 /// Returns the text that a string literal of JSON stands for.
@@ -211,8 +220,8 @@ mod tests {
     fn a_prefix_can_be_removed_from_each_string_of_a_document() {
         let collator = Collator::of_stored("icu:deterministic:en").unwrap();
         let document = Value::text(r#"{"": ["a b", "\\", "\"ä\" ", 1], "k": null}"#);
-        let prefixed = collator.add_key_prefixes(&document, TextComparison::Jsonb);
+        let prefixed = collator.add_key_prefixes(&document, TextComparison::Jsonb).unwrap();
         assert!(prefixed != document && JsonTree::parse(prefixed.as_str().unwrap()).is_ok());
-        assert_eq!(collator.strip_key_prefixes(&prefixed, TextComparison::Jsonb), document);
+        assert_eq!(collator.strip_key_prefixes(&prefixed, TextComparison::Jsonb).unwrap(), document);
     }
 }

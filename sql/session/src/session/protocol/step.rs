@@ -270,7 +270,7 @@ impl RowBatch {
             (_, Format::Text) => {
                 check_room_to_send(datum, format)?;
                 scratch.clear();
-                text::format(datum, column_type, &self.shape.settings, scratch);
+                text::try_format(datum, column_type, &self.shape.settings, scratch)?;
                 put_cell(scratch, out);
             }
             (_, Format::Binary) => {

@@ -1,0 +1,75 @@
+//! A bound on the time zones that a node has loaded.
+//!
+//! rupg keeps each zone until the process ends. The IANA names are few, and so are the offsets that clients use. But
+//! POSIX rules such as `AAA5BBB` are without number, and each takes up to 20 kB.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, PoisonError},
+};
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::tz;
+
+/// The most zones that are neither named by IANA nor a usual offset. They take at most 20 MB.
+const MAX_CUSTOM_ZONES: usize = 1000;
+/// A function ignores the rest of a longer name.
+const MAX_NAME_BYTES: usize = 255;
+
+/// Checks that the zone with this name may be loaded. Fails with 54000 for a new one beyond [`MAX_CUSTOM_ZONES`].
+pub(crate) fn admit_zone(name: &str) -> Result<()> {
+    static CUSTOM_ZONES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+    // Rules have an offset, so a name without a digit is that of IANA or of none.
+    let name = &name[..name.floor_char_boundary(MAX_NAME_BYTES)];
+    if !name.bytes().any(|byte| byte.is_ascii_digit()) {
+        return Ok(());
+    }
+    let name = name.to_ascii_uppercase();
+    if is_usual_offset(&name) {
+        return Ok(());
+    }
+
+    let mut zones = CUSTOM_ZONES.lock().unwrap_or_else(PoisonError::into_inner);
+    if zones.contains(&name) || tz::zone_name(&name).is_some() {
+        return Ok(());
+    }
+    if zones.len() == MAX_CUSTOM_ZONES {
+        let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different time zone rules are in use");
+        return Err(error.with_hint("Use the name of a zone, such as Europe/Vienna, or an offset from UTC."));
+    }
+    if tz::load(&name).is_some() {
+        zones.insert(name);
+    }
+    Ok(())
+}
+
+/// Returns whether a name is an offset of whole quarters of an hour: `-3`, `GMT+05:30` or `<+05:30>-05:30`.
+fn is_usual_offset(name: &str) -> bool {
+    const SIGNS: [char; 2] = ['+', '-'];
+
+    let offset = match name.strip_prefix('<').and_then(|rest| rest.split_once('>')) {
+        Some((label, offset)) if label.strip_prefix(SIGNS) == offset.strip_prefix(SIGNS) => offset,
+        Some(_) => return false,
+        None => name.strip_prefix("UTC").or_else(|| name.strip_prefix("GMT")).unwrap_or(name),
+    };
+    let Some(offset) = offset.strip_prefix(SIGNS) else { return false };
+
+    let (hours, minutes) = offset.split_once(':').unwrap_or((offset, "00"));
+    hours.len() <= 2 && hours.parse::<u8>().is_ok() && ["00", "15", "30", "45"].contains(&minutes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_usual_offset;
+
+    #[test]
+    fn only_a_finite_set_of_names_counts_as_usual() {
+        for name in ["-3", "+05:30", "GMT+05:45", "UTC-12", "<+05:30>-05:30"] {
+            assert!(is_usual_offset(name), "{name}");
+        }
+        for name in ["A-3", "+005", "+05:31", "+05:30:01", "UTC+3X", "<A>+3", "<A>3", "<+04>-05"] {
+            assert!(!is_usual_offset(name), "{name}");
+        }
+    }
+}

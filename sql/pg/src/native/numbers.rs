@@ -1,5 +1,0 @@
-//! Numbers, dates and times.
-
-use super::Entry;
-
-pub(super) const ENTRIES: &[Entry] = &[];

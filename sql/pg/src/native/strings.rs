@@ -1,5 +1,0 @@
-//! Texts, binary strings and bit strings.
-
-use super::Entry;
-
-pub(super) const ENTRIES: &[Entry] = &[];
