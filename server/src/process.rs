@@ -30,13 +30,13 @@ use platform::{
     channels::Channels,
     clock::{SystemClock, Tasks, cpu_probe},
     data_dir::DataDir,
+    descriptors::{self, Descriptors},
     preauth_limit,
     relay::Routes,
     tls::Tls,
 };
 use proto::{StoreId, wire::ClusterStatusResponse};
 use raftstore::StoreConfig;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use session::SqlNode;
 use sql_port::{ListenerConfig, Phase, SqlListener};
 use table::spill::SpillSpace;
@@ -138,9 +138,28 @@ fn reserved_connections(settings: &NodeSettings) -> usize {
     RESERVED_CONNECTIONS.min(settings.max_connections - 1)
 }
 
+/// Lowers `--max-connections` to what the limit of open files allows. Fails if that limit is too low for a node.
+fn share_descriptors(settings: &mut NodeSettings) -> anyhow::Result<()> {
+    let descriptors = Descriptors::of_process();
+    descriptors.check()?;
+    table::spill::limit_open_files(descriptors.temporary_files());
+
+    if settings.max_connections > descriptors.sessions() {
+        tracing::warn!(
+            limit = descriptors.limit(),
+            needed = Descriptors::needed_for(settings.max_connections),
+            sessions = descriptors.sessions(),
+            "the limit of open files is too low for --max-connections, so the node takes fewer sessions"
+        );
+        settings.max_connections = descriptors.sessions();
+    }
+    Ok(())
+}
+
 impl Server {
     /// Opens the data directory and the ports, without joining a cluster yet. Must be called on a tokio runtime.
     pub async fn open(mut settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
+        share_descriptors(&mut settings)?;
         let tls = node_tls(&settings)?;
         let tasks = Tasks::default();
         let sql_listener = sql_listener(&settings, tls.as_ref(), &tasks)?;
@@ -459,13 +478,7 @@ async fn wait_for_stop(mut stopping: watch::Receiver<bool>) {
 
 /// Builds the main runtime for sockets and sessions, with one thread per core.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    // Raise the limit on open files. The usual soft limit of 1,024 is too low for the client sockets plus RocksDB's
-    // files.
-    let files = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }) {
-        tracing::warn!(%error, limit = files.current, "the limit of open files could not be raised");
-    }
-
+    descriptors::raise_limit();
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(pg::stack::THREAD_STACK_BYTES)

@@ -5,7 +5,6 @@ use std::{panic::resume_unwind, path::PathBuf, thread};
 use clap::Args;
 use futures::FutureExt;
 use gateway::login::Trust;
-use rustix::process::{Resource, getrlimit};
 use server::{
     config::{NodeSettings, StartOptions},
     process::{Server, runtime},
@@ -61,12 +60,6 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
 async fn run_node(settings: NodeSettings, audit_log: AuditWriter) -> anyhow::Result<()> {
     let mut signals = ShutdownSignals::listen()?;
     let hangups = Hangups::listen()?;
-
-    // A SQL connection takes two descriptors. The other nodes need some hundred, and the store's files a quarter of all.
-    let needed = (2 * settings.max_connections as u64 + 500) / 3 * 4;
-    if let Some(limit) = getrlimit(Resource::Nofile).current.filter(|limit| *limit < needed) {
-        tracing::warn!(limit, needed, "the limit of open files is too low for --max-connections");
-    }
 
     let restart = tokio::select! {
         restart = io_errors::wait_for_disk(&settings) => restart?,

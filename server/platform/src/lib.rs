@@ -12,6 +12,7 @@
 //!                                    peer_check          whether a socket has reached the store that was meant
 //!                                    port_secret         what a node without certificates demands of its callers
 //!                                    preauth_limit       the limit on connections that have not logged in
+//!                                    descriptors         the shares of the limit of open files
 //!                                    cores               the CPU cores that the process may use
 //!                                    memory, telemetry   the resident memory; the export of traces
 //! ```
@@ -25,6 +26,7 @@ pub mod channels;
 pub mod clock;
 pub mod cores;
 pub mod data_dir;
+pub mod descriptors;
 pub mod key_source;
 pub mod memory;
 pub mod peer_check;

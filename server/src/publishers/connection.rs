@@ -39,6 +39,8 @@ pub(super) struct ReplicationConnection {
     pub version: u32,
     /// Whether a stream of START_REPLICATION is running, rather than a COPY TO.
     is_streaming: bool,
+    /// Counts the socket among the node's connections to publishers.
+    pub descriptor_permit: Option<tokio::sync::SemaphorePermit<'static>>,
 }
 
 fn protocol_violation(reason: impl std::fmt::Display) -> SqlError {
@@ -66,7 +68,14 @@ pub(super) fn server_error(body: &ErrorResponseBody) -> SqlError {
 
 impl ReplicationConnection {
     pub fn new(socket: Box<dyn Socket>) -> Self {
-        ReplicationConnection { socket, input: BytesMut::new(), received_bytes: 0, version: 0, is_streaming: false }
+        ReplicationConnection {
+            socket,
+            input: BytesMut::new(),
+            received_bytes: 0,
+            version: 0,
+            is_streaming: false,
+            descriptor_permit: None,
+        }
     }
 
     /// Sends the message that `encode` writes.

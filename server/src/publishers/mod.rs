@@ -6,9 +6,13 @@
 mod connection;
 mod login;
 
+use std::sync::LazyLock;
+
 use async_trait::async_trait;
 use catalog::error::{SqlError, SqlResult, SqlState};
+use platform::descriptors::Descriptors;
 use replication::subscription::{Connection, Connector};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tools::postgres_client::ConnectionString;
 
 /// Opens replication connections over TCP or Unix sockets.
@@ -17,6 +21,15 @@ pub struct Publishers;
 /// Returns error 08006, for a connection that cannot be made or is lost.
 fn connection_failure(reason: impl std::fmt::Display) -> SqlError {
     SqlError::new(SqlState::CONNECTION_FAILURE, format!("{reason:#}"))
+}
+
+/// Takes one of the descriptors for connections to publishers. Fails with 53300 if none is left.
+fn claim_descriptor() -> SqlResult<SemaphorePermit<'static>> {
+    static CONNECTIONS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(Descriptors::of_process().publishers()));
+    CONNECTIONS.try_acquire().map_err(|_| {
+        SqlError::new(SqlState::TOO_MANY_CONNECTIONS, "this node has too many connections to publishers")
+            .with_hint("Raise its limit of open files.")
+    })
 }
 
 #[async_trait]
@@ -33,6 +46,10 @@ impl Connector for Publishers {
         if config.get_application_name().is_none() {
             config.application_name(application_name);
         }
-        Ok(Box::new(login::connect(&config, tls).await?))
+
+        let permit = claim_descriptor()?;
+        let mut connection = login::connect(&config, tls).await?;
+        connection.descriptor_permit = Some(permit);
+        Ok(Box::new(connection))
     }
 }

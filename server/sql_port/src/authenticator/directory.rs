@@ -1,12 +1,14 @@
 //! Checks a password by binding to an LDAP directory as the user (RFC 4513, section 5.1). Each login has a connection
 //! of its own.
 
-use std::time::Duration;
+use std::{sync::LazyLock, time::Duration};
 
 use gateway::login::provider::{Ldap as LdapOptions, LdapLookup, LdapScope};
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, StdStream, dn_escape, ldap_escape};
-use platform::{clock::on_thread, resolver::Resolver, socket::connect_tcp, tls::client_with_system_roots};
-use tokio::time::timeout;
+use platform::{
+    clock::on_thread, descriptors::Descriptors, resolver::Resolver, socket::connect_tcp, tls::client_with_system_roots,
+};
+use tokio::{sync::Semaphore, time::timeout};
 
 use super::verdict::Failure;
 
@@ -28,7 +30,9 @@ pub(super) async fn authenticate(options: &LdapOptions, user: &str, password: &s
         return Err(Failure::Rejected("the password is empty".to_owned()));
     }
 
+    static CONNECTIONS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(Descriptors::of_process().directories()));
     let check = async {
+        let _permit = CONNECTIONS.acquire().await;
         let (connection, ldap) = connect(options).await?;
         // The connection ends when `bind_as_user` drops its handle.
         let (_, verdict) = futures::future::join(connection.drive(), bind_as_user(ldap, options, user, password)).await;

@@ -19,6 +19,7 @@ mod rows;
 mod sorter;
 mod space;
 
+pub use driver::limit_open_files;
 pub use multimap::SpillMultimap;
 pub use records::{RecordCursor, RecordStore};
 pub use rows::RowStore;
