@@ -7,6 +7,7 @@ use std::{io, sync::Arc};
 
 use axum::{
     Extension, Router,
+    body::{self, Body, Bytes, HttpBody},
     extract::{Request, State},
     http::{StatusCode, header},
     middleware::{
@@ -23,6 +24,7 @@ use hyper_util::{
 use kv::Pd;
 use platform::{
     clock::Tasks,
+    descriptors::Descriptors,
     preauth_limit::{self, PreauthListener, PreauthPermit},
     socket::Socket,
     tls::{
@@ -30,6 +32,7 @@ use platform::{
         {self},
     },
 };
+use table::memory::MemoryCharge;
 use tokio::{
     net::{TcpListener, TcpStream},
     time::timeout,
@@ -42,6 +45,8 @@ use crate::{metrics, process::Server, rpc::protection::Protection};
 const CONNECTIONS: usize = 256;
 /// The maximum size of a request's line and headers, in bytes.
 const HEAD_BYTES: usize = 32 << 10;
+/// An answer of at most this many bytes is sent however full the node is, because the connections are few.
+const UNCOUNTED_ANSWER_BYTES: usize = 128 << 10;
 
 /// Serves the HTTP port until the process exits, so that `/healthz` and `/readyz` still answer while the node drains.
 pub async fn serve(server: Arc<Server>, listener: TcpListener) {
@@ -51,13 +56,43 @@ pub async fn serve(server: Arc<Server>, listener: TcpListener) {
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(get_readiness))
         .with_state(server.clone())
-        .merge(console_api::router(server.console.clone()));
+        .merge(console_api::router(server.console.clone()))
+        .layer(middleware::map_response(charge_answer));
     accept(listener, router, server.tls.clone(), &server.tasks).await;
+}
+
+/// The body of an answer, which counts for the node's memory until it has been sent.
+struct ChargedAnswer {
+    body: Bytes,
+    _charge: MemoryCharge,
+}
+
+impl AsRef<[u8]> for ChargedAnswer {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+/// Charges a long answer, or replaces it by 503 if the node has no room to keep it for a client that does not read.
+async fn charge_answer(response: Response) -> Response {
+    let length = response.body().size_hint().lower() as usize;
+    if length <= UNCOUNTED_ANSWER_BYTES {
+        return response;
+    }
+
+    let (head, body) = response.into_parts();
+    let mut charge = MemoryCharge::default();
+    match (charge.try_resize(length), body::to_bytes(body, usize::MAX).await) {
+        (Ok(()), Ok(body)) => {
+            (head, Body::from(Bytes::from_owner(ChargedAnswer { body, _charge: charge }))).into_response()
+        }
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "out of memory (53200)\n").into_response(),
+    }
 }
 
 /// Serves `router` to each client of `listener`. Requests carry the client's [`Peer`] as an extension.
 pub async fn accept(listener: TcpListener, router: Router, tls: Option<Arc<tls::Tls>>, tasks: &Tasks) {
-    let mut preauth = PreauthListener::new(listener, CONNECTIONS);
+    let mut preauth = PreauthListener::new(listener, CONNECTIONS.min(Descriptors::of_process().http_clients()));
     loop {
         let (stream, permit) = preauth.accept().await;
         let tls = tls.clone();

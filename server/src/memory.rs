@@ -8,9 +8,11 @@
 //! | keys of recent writes, while a change feed is read | 1/64 | the feed scans the tables |
 //! | RocksDB's block cache | 1/8 | eviction |
 //! | RocksDB's memtables | 3/32, 192 MiB at most | flush |
-//! | long messages of clients, while they arrive | 3/8 | 53200 |
+//! | charges: what sessions keep, catalogs, requests and answers | 1/2 | 53200, or a wait |
+//! | of those, long messages of clients, while they arrive | 3/8 | 53200 for the one that has stalled for longest |
+//! | what waits for clients that have stalled | 1/8, or 1/4 while memory is plentiful | 53200 |
 //!
-//! Sessions, locks, write buffers and cached plans use what is left. [`Budget::enforce`] bounds them by the resident memory of the whole process.
+//! Locks, write buffers and cached plans use what is left. [`Budget::enforce`] bounds them by the resident memory of the whole process.
 
 use std::{
     ffi::{CStr, c_void},
@@ -25,9 +27,8 @@ use std::{
 
 use node::Node;
 use parking_lot::Mutex;
-use platform::memory::resident_bytes;
+use platform::{descriptors::Descriptors, memory::resident_bytes};
 use raftstore::engine::rocks::RocksOptions;
-use rustix::process::{Resource, getrlimit};
 use table::memory::MemoryPressure;
 
 /// The smallest allowed `--memory`, in bytes. With less, a node's fixed overhead would leave nothing for caches and
@@ -107,15 +108,14 @@ impl Budget {
             read_leases: kv::ReadLeaseLimits::default(),
         }
     }
-    /// The sizes of one node's RocksDB block cache and memtables. Open files get a quarter of the process's descriptors,
-    /// if that is more than the default.
+    /// The sizes of one node's RocksDB block cache and memtables, and the number of its open files.
     pub fn rocks(self) -> RocksOptions {
         let node_bytes = self.bytes / self.nodes;
         let default = RocksOptions::default();
-        let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4 / self.nodes as u64;
-        let open_files = descriptors.min((node_bytes / BYTES_PER_OPEN_FILE) as u64);
+        let descriptors = Descriptors::of_process().table_files() / self.nodes;
+        let open_files = descriptors.min(node_bytes / BYTES_PER_OPEN_FILE);
         RocksOptions {
-            open_files: default.open_files.max(open_files.try_into().unwrap_or(i32::MAX)),
+            open_files: open_files.try_into().unwrap_or(i32::MAX),
             // RocksDB maps the cache's whole table at once, and aborts the process if the kernel refuses that.
             block_cache_bytes: (node_bytes / 8).min(machine_bytes()),
             memtable_bytes: default.memtable_bytes.min(node_bytes / 32),

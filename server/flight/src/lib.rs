@@ -18,12 +18,13 @@ mod service;
 mod session;
 mod statement;
 mod status;
+mod unread;
 
 use std::{
     collections::HashMap,
     convert::Infallible,
     io,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -34,11 +35,16 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use platform::{
     clock::Tasks,
+    descriptors::Descriptors,
     preauth_limit::{DEADLINE, PreauthListener, PreauthPermit},
     socket::Socket,
     tls,
 };
-use sql_port::{Phase, SqlListener};
+use sql_port::{
+    Phase, SqlListener,
+    grpc_calls::{CALL_BYTES, CallCost, ConnectionMemory},
+};
+use table::memory::MemoryCharge;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, watch},
@@ -55,6 +61,10 @@ use self::{
 const MESSAGE_BYTES: usize = 32 << 20;
 /// The maximum number of concurrent calls on a connection. Further ones wait.
 const CALLS_PER_CONNECTION: u32 = 64;
+/// What a client may send ahead of the calls that read it, in bytes: HTTP/2's window of a connection.
+const WINDOW_BYTES: u32 = 1 << 20;
+/// A message exists as its bytes, as a batch, and as rows.
+const MESSAGE_COPIES: usize = 3;
 /// The maximum number of connections that have not logged in.
 const PREAUTH_CONNECTIONS: usize = 256;
 /// The maximum number of passwords that are hashed at a time.
@@ -63,12 +73,16 @@ const PASSWORD_CHECKS: usize = 2;
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 /// The path of the only call that needs no token.
 const HANDSHAKE: &str = "/arrow.flight.protocol.FlightService/Handshake";
+/// The path of the only call that may leave its messages in the window, while it waits for its session.
+const DO_PUT: &str = "/arrow.flight.protocol.FlightService/DoPut";
 
 /// What the connections of the Flight SQL port share.
 struct Port {
     sql_listener: Arc<SqlListener>,
     tasks: Tasks,
     password_checks: Arc<Semaphore>,
+    /// One for each connection that has logged in.
+    connection_slots: Arc<Semaphore>,
     /// The logins by token. The connections that use a login own it.
     logins: Mutex<HashMap<String, Weak<Login>>>,
 }
@@ -76,9 +90,11 @@ struct Port {
 /// Accepts Flight SQL connections on `listener` until the node starts to drain.
 pub async fn serve(sql_listener: Arc<SqlListener>, listener: TcpListener, tasks: Tasks) {
     let mut phase = sql_listener.watch_phase();
-    let mut preauth = PreauthListener::new(listener, PREAUTH_CONNECTIONS);
+    let descriptors = Descriptors::of_process();
+    let mut preauth = PreauthListener::new(listener, PREAUTH_CONNECTIONS.min(descriptors.flight_logins()));
+    let connection_slots = Arc::new(Semaphore::new(descriptors.flight_clients(sql_listener.config().max_connections)));
     let password_checks = Arc::new(Semaphore::new(PASSWORD_CHECKS));
-    let port = Arc::new(Port { sql_listener, tasks, password_checks, logins: Mutex::default() });
+    let port = Arc::new(Port { sql_listener, tasks, password_checks, connection_slots, logins: Mutex::default() });
 
     loop {
         let (stream, permit) = tokio::select! {
@@ -108,7 +124,8 @@ async fn serve_connection(port: Arc<Port>, stream: TcpStream, permit: PreauthPer
     let (socket, has_tls, certificate) = timeout(DEADLINE, permit.unless_evicted(opening)).await??;
 
     let (sessions, watched_sessions) = watch::channel(Sessions::new());
-    let client = Arc::new(Client { port, permit, has_tls, certificate, sessions });
+    let memory = ConnectionMemory::new(port.sql_listener.message_budget().clone());
+    let client = Arc::new(Client { port, permit, slot: OnceLock::new(), memory, has_tls, certificate, sessions });
     let caller = Arc::clone(&client);
     let service = service_fn(move |request: hyper::Request<Incoming>| serve_call(Arc::clone(&caller), request));
 
@@ -116,12 +133,14 @@ async fn serve_connection(port: Arc<Port>, stream: TcpStream, permit: PreauthPer
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
+        .initial_connection_window_size(WINDOW_BYTES)
         .max_concurrent_streams(CALLS_PER_CONNECTION)
         .serve_connection(TokioIo::new(socket), service);
 
     tokio::select! {
         served = client.permit.unless_evicted(async { connection.await.map_err(io::Error::other) }) => served,
         () = await_disuse(watched_sessions) => Ok(()),
+        () = Arc::clone(&client.memory).stalled() => Err(io::Error::other("the client does not read its answers")),
     }
 }
 
@@ -132,15 +151,27 @@ fn serve_call(
 ) -> BoxFuture<'static, Result<hyper::Response<Body>, Infallible>> {
     let needs_token = request.uri().path() != HANDSHAKE;
     let token = login::bearer_token(request.headers());
+    let window_bytes = if request.uri().path() == DO_PUT { WINDOW_BYTES as usize } else { 0 };
+    let cost = CallCost {
+        call_bytes: CALL_BYTES + window_bytes,
+        max_message_bytes: MESSAGE_BYTES,
+        message_copies: MESSAGE_COPIES,
+    };
     async move {
+        let mut charge = MemoryCharge::default();
         if needs_token {
-            match client.session(token).await {
-                Ok(session) => drop(request.extensions_mut().insert(session)),
+            let session = match client.session(token).await {
+                Ok(session) => session,
                 Err(error) => return Ok(status::of(error).into_http()),
-            }
+            };
+            charge = session.group.sibling();
+            request.extensions_mut().insert(session);
         }
-        let call = FlightServiceServer::new(FlightSql(client)).max_decoding_message_size(MESSAGE_BYTES).call(request);
-        call.await
+
+        let memory = Arc::clone(&client.memory);
+        let mut service = FlightServiceServer::new(FlightSql(client)).max_decoding_message_size(MESSAGE_BYTES);
+        let handler = move |request: hyper::Request<Body>| service.call(request).map(|Ok(response)| response).boxed();
+        Ok(memory.serve(request.map(Body::new), cost, charge, handler).await)
     }
     .boxed()
 }

@@ -52,6 +52,9 @@ impl Drop for Login {
 pub(super) struct Client {
     pub port: Arc<Port>,
     pub permit: PreauthPermit,
+    /// Counts the connection in the place of `permit`, from its first login on.
+    pub slot: std::sync::OnceLock<tokio::sync::OwnedSemaphorePermit>,
+    pub memory: Arc<sql_port::grpc_calls::ConnectionMemory>,
     pub has_tls: bool,
     /// The common name of the client's verified certificate.
     pub certificate: Option<String>,
@@ -115,15 +118,28 @@ impl Client {
             return Err(refusal("this connection needs a password: log in again"));
         }
 
+        self.claim_slot()?;
         let session = Arc::clone(&login.session);
         self.attach(login);
         Ok(session)
     }
 
+    /// Counts the connection among those that have logged in. Fails with 53300 if they are too many.
+    fn claim_slot(&self) -> SqlResult<()> {
+        if self.slot.get().is_none() {
+            let slot = Arc::clone(&self.port.connection_slots).try_acquire_owned().map_err(|_| {
+                SqlError::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
+                    .with_detail("The limit of open files allows no more Flight SQL connections.")
+            })?;
+            self.slot.get_or_init(|| slot);
+            self.permit.leave();
+        }
+        Ok(())
+    }
+
     /// Keeps a login until its session ends, or until [`RECONNECT_GRACE`] after the end of this connection.
     fn attach(self: &Arc<Self>, login: Arc<Login>) {
         self.sessions.send_modify(|sessions| drop(sessions.insert(login.token.clone(), Arc::clone(&login.session))));
-        self.permit.leave();
 
         let client = Arc::clone(self);
         self.port.tasks.run("Flight SQL login", async move {
@@ -205,6 +221,7 @@ impl Client {
             .await?;
 
         let slot = listener.claim_session(sql_node.gateway(), &user)?;
+        self.claim_slot()?;
         let startup = Startup {
             user: user.clone(),
             database: database.clone(),

@@ -25,7 +25,7 @@ use super::status::internal;
 /// The size above which a batch is split, in bytes. Drivers take messages of 4 MiB or more.
 const MESSAGE_BYTES: usize = 3 << 20;
 /// The number of batches that wait for the client.
-const READ_AHEAD_BATCHES: usize = 4;
+pub(super) const READ_AHEAD_BATCHES: usize = 2;
 
 /// The messages of a result, beginning with its schema.
 pub(super) type ResultStream = BoxStream<'static, SqlResult<FlightData>>;

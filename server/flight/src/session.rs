@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 use platform::clock::{SystemClock, panic_message};
 use prost::Message;
 use session::{RowBatch, Session, Step, TransactionStatus};
-use sql_port::Phase;
-use table::spill::RecordStore;
+use sql_port::{Phase, backlog::Backlog};
+use table::{memory::MemoryCharge, spill::RecordStore};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::Instant,
@@ -31,6 +31,7 @@ use uuid::Uuid;
 use super::{
     Port,
     results::{self, ResultSender, ResultStream},
+    unread,
 };
 
 /// A session ends after this time without a call, and without progress in reading its result.
@@ -53,6 +54,8 @@ pub(super) struct SessionHandle {
     pub user: String,
     /// The oid of that role.
     pub role: u32,
+    /// An empty charge of the session's resource group.
+    pub group: MemoryCharge,
     jobs: mpsc::Sender<Job>,
     canceller: Canceller,
     /// The endpoints that have not been fetched, with their tickets. The oldest is first.
@@ -131,6 +134,7 @@ impl SessionHandle {
         let handle = SessionHandle {
             user,
             role: sql.backend().role,
+            group: sql.backend().resources.memory_charge(),
             jobs,
             canceller: canceller.clone(),
             tickets: Mutex::default(),
@@ -350,18 +354,28 @@ impl FlightSession {
     /// Makes the running statement's rows a result, and computes its first batches.
     pub async fn open_result(&mut self, encoder: Encoder) -> SqlResult<ResultStream> {
         let (sender, stream) = results::channel(encoder.schema());
+        let mut backlog = self.new_backlog();
+        let mut queued_bytes = 0;
         for _ in 0..FIRST_BATCHES {
             let Ok(rows) = self.next_rows().await? else {
                 drop(sender.end.send(Ok(None)));
-                return Ok(stream);
+                return Ok(unread::watch(stream, backlog, &self.canceller.port.tasks));
             };
-            drop(sender.batches.try_send(results::messages(&rows.to_arrow(&encoder)?)?));
+            let messages = results::messages(&rows.to_arrow(&encoder)?)?;
+            queued_bytes += messages.iter().map(Message::encoded_len).sum::<usize>();
+            backlog.grow_to(queued_bytes)?;
+            drop(sender.batches.try_send(messages));
         }
+        backlog.grow_to(unread::running_bytes(queued_bytes / FIRST_BATCHES))?;
 
         let cancel = self.canceller.on_drop(RESULT_GRACE);
         self.result =
             Some(OpenResult { encoder, sender, _running: RunningWork::start(Arc::clone(&cancel.is_running)) });
-        Ok(stream.inspect(move |_| _ = &cancel).boxed())
+        Ok(unread::watch(stream.inspect(move |_| _ = &cancel).boxed(), backlog, &self.canceller.port.tasks))
+    }
+
+    fn new_backlog(&self) -> Backlog {
+        Backlog::of_results(self.sql.backend().resources.memory_charge())
     }
 
     /// Makes the running statement's rows a result, and computes all of it into memory and temporary files.

@@ -3,6 +3,8 @@
 //! At the limit, a new connection is not refused. Instead, the IP address with the most unauthenticated connections
 //! loses one. Its oldest connection that has sent nothing is closed first, unless that is in the younger half: each
 //! client is silent for a moment, and must outlast a flood that talks.
+//!
+//! The new connection goes on only when the evicted one has ended. So a flood never has more descriptors than the limit.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -15,7 +17,11 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use kv::Clock;
 use parking_lot::Mutex;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::SystemClock;
@@ -26,10 +32,13 @@ pub const DEADLINE: Duration = Duration::from_secs(15);
 /// The pause after a failed `accept`, for example when the process is out of file descriptors.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
+/// How long an evicted connection may take to end before another one is evicted. It may just have logged in.
+const EVICT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+
 /// A listener and its unauthenticated connections.
 pub struct PreauthListener {
     listener: TcpListener,
-    capacity: usize,
+    places: Arc<Semaphore>,
     last_number: u64,
     connections: Arc<Mutex<PreauthConnections>>,
 }
@@ -66,6 +75,7 @@ pub struct PreauthPermit {
     /// The address to which the client has connected.
     pub local_address: SocketAddr,
     id: u64,
+    place: Mutex<Option<OwnedSemaphorePermit>>,
     eviction_token: CancellationToken,
     connections: Arc<Mutex<PreauthConnections>>,
 }
@@ -73,15 +83,23 @@ pub struct PreauthPermit {
 impl PreauthListener {
     /// Wraps a listener that may have at most `capacity` unauthenticated connections.
     pub fn new(listener: TcpListener, capacity: usize) -> PreauthListener {
-        PreauthListener { listener, capacity, last_number: 0, connections: Arc::default() }
+        PreauthListener::with_places(listener, Arc::new(Semaphore::new(capacity)))
     }
 
-    /// Accepts the next connection, evicting another one if at the limit. Cancel-safe.
+    /// Wraps a listener each of whose connections takes one of `places`. Others may hold some of them, but never all.
+    pub fn with_places(listener: TcpListener, places: Arc<Semaphore>) -> PreauthListener {
+        PreauthListener { listener, places, last_number: 0, connections: Arc::default() }
+    }
+
+    /// Accepts the next connection, evicting another one if at the limit. Dropping the future may close the new one.
     pub async fn accept(&mut self) -> (TcpStream, PreauthPermit) {
         loop {
             let accepted = self.listener.accept().await;
             match accepted.and_then(|(stream, from)| Ok((from, stream.local_addr()?, stream))) {
-                Ok((from, to, stream)) => return (stream, self.issue_permit(canonical(from), canonical(to))),
+                Ok((from, to, stream)) => {
+                    let place = self.take_place().await;
+                    return (stream, self.issue_permit(canonical(from), canonical(to), Some(place)));
+                }
                 Err(error) => {
                     tracing::warn!(%error, "a connection could not be accepted");
                     SystemClock.sleep(ACCEPT_AGAIN_AFTER).await;
@@ -90,22 +108,44 @@ impl PreauthListener {
         }
     }
 
-    fn issue_permit(&mut self, address: SocketAddr, local_address: SocketAddr) -> PreauthPermit {
+    async fn take_place(&self) -> OwnedSemaphorePermit {
+        loop {
+            if self.places.available_permits() == 0 {
+                self.evict_from_busiest_address();
+            }
+            if let Ok(Ok(place)) = timeout(EVICT_AGAIN_AFTER, Arc::clone(&self.places).acquire_owned()).await {
+                return place;
+            }
+        }
+    }
+
+    fn evict_from_busiest_address(&self) {
         let mut waiting = self.connections.lock();
-        if waiting.values().map(BTreeMap::len).sum::<usize>() >= self.capacity
-            && let Some(busiest) = waiting
-                .values_mut()
-                .max_by_key(|permits| (permits.len(), std::cmp::Reverse(permits.keys().next().copied())))
-        {
+        let busiest = waiting
+            .values_mut()
+            .max_by_key(|permits| (permits.len(), std::cmp::Reverse(permits.keys().next().copied())));
+        if let Some(busiest) = busiest {
             evict_one(busiest);
         }
+    }
 
+    fn issue_permit(
+        &mut self,
+        address: SocketAddr,
+        local_address: SocketAddr,
+        place: Option<OwnedSemaphorePermit>,
+    ) -> PreauthPermit {
         self.last_number += 1;
-        let number = self.last_number;
-        let eviction_token = CancellationToken::new();
-        let connection = PreauthConnection { is_silent: true, eviction_token: eviction_token.clone() };
-        waiting.entry(address.ip()).or_default().insert(number, connection);
-        PreauthPermit { address, local_address, id: number, eviction_token, connections: self.connections.clone() }
+        let permit = PreauthPermit {
+            address,
+            local_address,
+            id: self.last_number,
+            place: Mutex::new(place),
+            eviction_token: CancellationToken::new(),
+            connections: self.connections.clone(),
+        };
+        permit.expose();
+        permit
     }
 }
 
@@ -143,8 +183,25 @@ impl PreauthPermit {
         self.eviction_token.clone().cancelled_owned().boxed()
     }
 
-    /// Unregisters the connection, so that it can no longer be evicted.
+    /// Returns whether the connection has been evicted.
+    pub fn is_evicted(&self) -> bool {
+        self.eviction_token.is_cancelled()
+    }
+
+    /// Gives the connection's place back, because another limit counts it from now on. It can no longer be evicted.
     pub fn leave(&self) {
+        self.protect();
+        *self.place.lock() = None;
+    }
+
+    /// Lets newer connections evict this one.
+    pub fn expose(&self) {
+        let connection = PreauthConnection { is_silent: true, eviction_token: self.eviction_token.clone() };
+        self.connections.lock().entry(self.address.ip()).or_default().entry(self.id).or_insert(connection);
+    }
+
+    /// Keeps the connection from being evicted. It keeps its place.
+    pub fn protect(&self) {
         let mut waiting = self.connections.lock();
         let Some(permits) = waiting.get_mut(&self.address.ip()) else { return };
         permits.remove(&self.id);
@@ -164,10 +221,31 @@ impl Drop for PreauthPermit {
 mod tests {
     use super::*;
 
+    /// Admits a connection from this host without waiting for the end of the one that it evicts.
+    fn admit(preauth: &mut PreauthListener, host: u8) -> PreauthPermit {
+        let place = Arc::clone(&preauth.places).try_acquire_owned().ok();
+        if place.is_none() {
+            preauth.evict_from_busiest_address();
+        }
+        preauth.issue_permit(([10, 0, 0, host], 1).into(), ([10, 0, 0, 0], 2).into(), place)
+    }
+
+    #[tokio::test]
+    async fn a_new_connection_waits_for_the_end_of_the_evicted_one() {
+        let mut preauth = PreauthListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 1);
+        let first = admit(&mut preauth, 1);
+        let mut place = std::pin::pin!(preauth.take_place());
+        assert!(place.as_mut().now_or_never().is_none());
+        assert!(first.is_evicted());
+
+        drop(first);
+        assert_eq!(place.await.num_permits(), 1);
+    }
+
     #[tokio::test]
     async fn a_flood_evicts_only_its_own_connections() {
         let mut preauth = PreauthListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 3);
-        let mut enter = |host: u8| preauth.issue_permit(([10, 0, 0, host], 1).into(), ([10, 0, 0, 0], 2).into());
+        let mut enter = |host: u8| admit(&mut preauth, host);
         let other = enter(1);
         let logged_in = enter(2);
         logged_in.leave();
@@ -188,7 +266,7 @@ mod tests {
         for does_flood_talk in [false, true] {
             let mut preauth = PreauthListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 8);
             let mut enter = |talks: bool| {
-                let permit = preauth.issue_permit(([127, 0, 0, 1], 1).into(), ([127, 0, 0, 1], 2).into());
+                let permit = admit(&mut preauth, 1);
                 if talks {
                     permit.note_first_byte();
                 }

@@ -7,6 +7,7 @@
 //!            └────────────── Sync ──────────────────────────────────▶ ReadyForQuery ┘
 //! ```
 
+mod copy_in;
 mod replication;
 
 use std::{
@@ -37,12 +38,13 @@ use tokio::{
 use tracing::{Instrument, Span};
 
 use super::{
+    backlog,
     guard::{BadFrame, Frame, MalformedMessage},
     keepalive::Keepalive,
     listener::{Counters, Phase},
     long_message::SkippedMessage,
     startup::fatal,
-    wire::{MessageStream, WireError},
+    wire::{Forfeit, MessageStream, WireError},
 };
 use crate::trace;
 
@@ -78,7 +80,10 @@ impl From<SqlError> for MessageError {
 }
 impl From<WireError> for MessageError {
     fn from(error: WireError) -> Self {
-        MessageError::Wire(error)
+        match error {
+            WireError::Unread(error) => MessageError::Statement(error),
+            error => MessageError::Wire(error),
+        }
     }
 }
 impl From<std::io::Error> for MessageError {
@@ -104,6 +109,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         phase: watch::Receiver<Phase>,
         counters: &'a Counters,
     ) -> Self {
+        wire.charge_to(session.backend().resources.memory_charge());
         Connection { stream: wire, session, keepalive, phase, ignore_till_sync: false, at_rest: false, counters }
     }
 
@@ -161,6 +167,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             }
             Err(malformed) => Err(malformed),
         };
+        self.stream.release_statement();
         match outcome {
             Err(MessageError::Statement(error)) => {
                 self.session.fail_message(is_extended);
@@ -454,17 +461,26 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                     self.write_row_description(Some(&fields[..]))?;
                 }
                 Step::Rows(batch) => {
+                    let mut is_held = false;
                     for row in 0..batch.len() {
                         // A panic must not leave half a message in the output.
                         self.stream.say().data_row(|out| {
                             catch_unwind(AssertUnwindSafe(|| batch.encode_row_in(row, formats, encoding, out)))
                                 .unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic)))
                         })?;
-                        self.stream.relieve().await?;
+                        if !self.stream.has_room() {
+                            if !std::mem::replace(&mut is_held, true) {
+                                self.hold_statement(batch.bytes())?;
+                            }
+                            self.stream.flush().await.map_err(|error| self.abandon_results(error))?;
+                        }
                     }
                 }
                 Step::Suspended => say.message(PortalSuspended::new()),
-                Step::Done(tag) => say.command_complete(tag),
+                Step::Done(tag) => {
+                    say.command_complete(tag);
+                    self.stream.release_statement();
+                }
                 Step::Empty => say.message(EmptyQueryResponse::new()),
                 Step::CopyIn(format) => {
                     say.copy_response(true, format);
@@ -472,8 +488,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 }
                 Step::CopyOut(format) => say.copy_response(false, format),
                 Step::CopyData(messages) => {
+                    self.hold_statement(messages.data().len())?;
                     for data in messages.iter() {
-                        self.stream.send_copy_data(data).await?;
+                        self.stream.send_copy_data(data).await.map_err(|error| self.abandon_results(error))?;
                     }
                 }
                 Step::CopyEnd => say.message(CopyDone::new()),
@@ -482,31 +499,18 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         Ok(())
     }
 
-    /// Passes COPY FROM STDIN data to the session until the client ends it.
-    async fn copy_in(&mut self) -> Result<(), MessageError> {
-        self.stream.flush().await?;
-        loop {
-            let frame = match self.next_message().await {
-                Err(MessageError::Wire(WireError::Skipped(message))) if message.kind == b'd' => {
-                    return Ok(self.session.abort_copy(message.into())?);
-                }
-                frame => frame?,
-            };
-            let kind = frame.kind();
-            if !b"dcfHSX".contains(&kind) {
-                let message = format!("unexpected message type 0x{kind:02X} during COPY from stdin");
-                return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message).fatal().into());
-            }
+    /// Notes that the running statement waits for the client with a batch of `batch_bytes`.
+    fn hold_statement(&mut self, batch_bytes: usize) -> Result<(), WireError> {
+        // An error would tell the client that a write has failed, although it has committed.
+        let forfeit = if self.session.may_have_committed() { Forfeit::Connection } else { Forfeit::Statement };
+        let held = self.stream.hold_statement(backlog::statement_bytes(batch_bytes), forfeit);
+        held.map_err(|error| self.abandon_results(error))
+    }
 
-            match self.decode(frame)? {
-                PgWireFrontendMessage::CopyData(piece) => self.session.copy_data(piece.data).await?,
-                PgWireFrontendMessage::CopyDone(_) => return Ok(self.session.copy_done().await?),
-                PgWireFrontendMessage::CopyFail(reason) => return Ok(self.session.copy_fail(&reason.message).await?),
-                PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Terminate),
-                // Ignore Flush and Sync. Clients send them before they learn that the statement was a COPY.
-                _ => {}
-            }
-        }
+    /// Frees what the running statement holds, because its results cannot be sent. Returns `error`.
+    fn abandon_results(&mut self, error: WireError) -> WireError {
+        self.session.abandon_results();
+        error
     }
 
     fn write_notices(&mut self) {

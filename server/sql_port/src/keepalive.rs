@@ -44,7 +44,7 @@ pub struct Keepalive {
 }
 
 impl Keepalive {
-    /// Starts to monitor `socket`, a duplicate of the descriptor of the session's client.
+    /// Starts to monitor `socket`, the descriptor of the session's client.
     pub fn start(socket: Arc<OwnedFd>, session: &Session, tasks: &Tasks) -> Keepalive {
         Keepalive::new(socket, session.connection_settings(), session.cancel_token(), tasks)
     }

@@ -16,11 +16,16 @@
 //!
 //! A replication connection also takes replication commands, and reads and writes at once while it streams changes.
 //!
+//! All ports share the bounds on what clients send ([`long_message`]) and leave unread ([`backlog`]). [`grpc_calls`]
+//! applies them to gRPC.
+//!
 //! Executing statements, encoding values (`catalog::types`) and managing roles are left to the SQL crates.
 
 pub mod authenticator;
 pub mod backend;
+pub mod backlog;
 mod connection;
+pub mod grpc_calls;
 pub mod guard;
 mod keepalive;
 pub mod listener;

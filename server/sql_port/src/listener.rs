@@ -3,7 +3,7 @@
 use std::{
     any::Any,
     io,
-    os::fd::{AsFd, OwnedFd},
+    os::fd::OwnedFd,
     panic::AssertUnwindSafe,
     sync::{
         Arc, LazyLock, OnceLock,
@@ -21,6 +21,7 @@ use gateway::{
 use parking_lot::Mutex;
 use platform::{
     clock::{SystemClock, Tasks, panic_message, thread_cpu_time},
+    descriptors::Descriptors,
     preauth_limit::{PreauthListener, PreauthPermit},
     tls::{self, Tls},
 };
@@ -46,7 +47,7 @@ use super::{
     wire::MessageStream,
 };
 
-/// How many unauthenticated connections are allowed beyond the session limit. They let a client send a CancelRequest,
+/// The most unauthenticated connections that are allowed beyond the session limit. They let a client send a CancelRequest,
 /// or receive an error, while all sessions are taken.
 const EXTRA_PREAUTH_CONNECTIONS: usize = 256;
 
@@ -109,6 +110,10 @@ pub struct SqlListener {
     config: ListenerConfig,
     pub(crate) large_message_memory: MessageBudget,
     pub(crate) session_permits: Arc<Semaphore>,
+    /// One for each connection of this port, and for each session that runs here for another node's client.
+    pub(crate) sockets: Arc<Semaphore>,
+    /// One for each session that is relayed to another node.
+    pub(crate) relay_permits: Semaphore,
     authenticator: Authenticator,
     phase: watch::Sender<Phase>,
     pub(crate) tasks: Tasks,
@@ -154,11 +159,15 @@ impl SqlListener {
     /// Creates the port. It accepts nothing before [`SqlListener::serve`], and starts no session before `gateway` is
     /// set. Its standing tasks run among `node_tasks`, and its connections apart from them.
     pub fn new(config: ListenerConfig, node_tasks: Tasks) -> Arc<Self> {
+        let descriptors = Descriptors::of_process();
+        let socket_count = config.max_connections + EXTRA_PREAUTH_CONNECTIONS.min(descriptors.sql_logins());
         Arc::new(SqlListener {
             sql_node: OnceLock::new(),
             relay: SessionRelay::default(),
             large_message_memory: MessageBudget::new(config.message_bytes),
             session_permits: Arc::new(Semaphore::new(config.max_connections)),
+            sockets: Arc::new(Semaphore::new(socket_count)),
+            relay_permits: Semaphore::new(descriptors.relayed_sessions(config.max_connections)),
             authenticator: Authenticator::new(node_tasks),
             phase: watch::Sender::new(Phase::Serving),
             tasks: Tasks::default(),
@@ -171,7 +180,7 @@ impl SqlListener {
     /// Accepts SQL connections on `listener` until the node starts to drain.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
         let mut phase = self.phase.subscribe();
-        let mut preauth = PreauthListener::new(listener, self.config.max_connections + EXTRA_PREAUTH_CONNECTIONS);
+        let mut preauth = PreauthListener::with_places(listener, Arc::clone(&self.sockets));
         loop {
             tokio::select! {
                 biased;
@@ -255,6 +264,10 @@ impl SqlListener {
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
+    /// Returns the budget for long messages, which all ports share.
+    pub fn message_budget(&self) -> &MessageBudget {
+        &self.large_message_memory
+    }
     /// Returns the checker of passwords and tokens, which all ports share.
     pub fn authenticator(&self) -> &Authenticator {
         &self.authenticator
@@ -309,11 +322,12 @@ impl SqlListener {
     async fn serve_connection(&self, stream: TcpStream, permit: PreauthPermit) -> io::Result<()> {
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         let deadline = Instant::now() + self.config.startup_deadline;
-        // On a timeout, continue anyway, so that the startup code can tell the client why it is disconnected.
-        let first = timeout_at(deadline, permit.unless_evicted(permit.first_byte(&stream))).await.ok().transpose()?;
+        // After a timeout or an eviction, go on, so that the startup code can tell the client why it is disconnected.
+        let first = timeout_at(deadline, permit.unless_evicted(permit.first_byte(&stream))).await;
+        let first = first.ok().filter(|_| !permit.is_evicted()).transpose()?;
 
-        let socket = Arc::new(stream.as_fd().try_clone_to_owned()?);
-        let mut stream = Socket::new(stream);
+        let mut stream = Socket::new(stream)?;
+        let socket = stream.descriptor();
         let mut client_info = ClientInfo { permit, certificate: None, tls: None, deadline };
 
         // A client that starts with a TLS handshake uses libpq's `sslnegotiation=direct`.
@@ -350,6 +364,11 @@ impl SqlListener {
         socket: &Arc<OwnedFd>,
     ) -> bool {
         match AssertUnwindSafe(self.run_session(wire, client_info, socket)).catch_unwind().await {
+            Ok(Err(StartupFailure::Silent)) if client_info.permit.is_evicted() => {
+                wire.say().report(&too_many_logins().fatal());
+                // Its place is needed now, so the client gets only what can be sent at once.
+                wire.close().now_or_never();
+            }
             Ok(Ok(()) | Err(StartupFailure::Silent)) => {}
             Ok(Err(StartupFailure::Tls)) => return true,
             Ok(Err(StartupFailure::Discovery(error))) => wire.say().report(&error.fatal()),
@@ -361,6 +380,8 @@ impl SqlListener {
             Err(panic) => report_panic(wire, &*panic),
         }
 
+        // A client that does not read its last messages must not keep a new one out.
+        client_info.permit.expose();
         let close = async {
             wire.close().await;
             Ok(())
@@ -398,7 +419,7 @@ impl SqlListener {
         let parameters = startup::session_parameters(&hello, system_user, &client_info.permit)?;
         let mut session =
             Box::pin(startup::open_session(sql_node, parameters.clone())).await.inspect_err(log_refusal)?;
-        client_info.permit.leave();
+        client_info.permit.protect();
 
         let database = session.backend().database.id;
         let keepalive = Keepalive::start(Arc::clone(socket), &session, &self.tasks);
@@ -430,8 +451,12 @@ pub(crate) fn report_panic<S: AsyncRead + AsyncWrite + Unpin>(wire: &mut Message
 fn startup_timeout_error() -> SqlError {
     SqlError::new(SqlState::PROTOCOL_VIOLATION, "canceling connection due to startup timeout")
 }
+fn too_many_logins() -> SqlError {
+    SqlError::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
+        .with_detail("Too many connections wait for their login.")
+}
 fn too_many_connections(limit: usize) -> SqlError {
     SqlError::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
         .with_detail(format!("This node accepts {limit} sessions."))
-        .with_hint("Close some, connect to another node, or raise --max-connections.")
+        .with_hint("Close some, connect to another node, or raise --max-connections and the limit of open files.")
 }

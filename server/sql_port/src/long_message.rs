@@ -1,4 +1,5 @@
 //! Collects long messages within a memory budget that all connections share. This module does no I/O.
+//! They also count for the node and for their group, like all that clients make a node hold.
 //!
 //! A message reserves memory as its bytes arrive, so a client that only announces one reserves one step. If the
 //! budget or the node's memory runs out, the messages that have not advanced for the longest time are evicted. So a
@@ -7,24 +8,41 @@
 //!
 //! The connection that needs the room frees the buffer, because the stalled one may be blocked in a read.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
-use catalog::error::SqlError;
+use catalog::error::{SqlError, SqlResult};
+use kv::Clock;
 use parking_lot::Mutex;
-use table::memory;
+use platform::clock::SystemClock;
+use table::memory::{self, MemoryCharge};
+use tokio::time::Instant;
 
-/// A message above this size counts against the [`MessageBudget`], in steps of this size.
-pub const LONG_MESSAGE_BYTES: usize = 256 << 10;
+/// A message above this size counts against the [`MessageBudget`]. Shorter ones stay in a connection's own buffer.
+pub const LONG_MESSAGE_BYTES: usize = 32 << 10;
+/// The steps in which a message reserves memory, in bytes.
+const STEP_BYTES: usize = 256 << 10;
+/// A message that has not advanced by a step for this long also gives way to what is no message.
+const STALE_AFTER: Duration = Duration::from_secs(1);
+/// The interval at which [`MessageBudget::make_room`] looks for room.
+const ROOM_POLL: Duration = Duration::from_millis(20);
 
-/// The bytes of a message that have arrived. `None` once it has been refused or evicted.
-type SharedBuffer = Arc<Mutex<Option<BytesMut>>>;
+/// The bytes of a message that have arrived, and their charge.
+#[derive(Debug)]
+struct Buffer {
+    bytes: BytesMut,
+    charge: MemoryCharge,
+}
+
+/// `None` once the message has been refused or evicted.
+type SharedBuffer = Arc<Mutex<Option<Buffer>>>;
 
 /// The share of the budget that one message has.
 #[derive(Debug)]
 struct MemoryReservation {
     buffer: SharedBuffer,
     bytes: usize,
+    advanced_at: Instant,
 }
 
 /// The memory budget that all sessions share for reading large protocol messages.
@@ -54,17 +72,52 @@ impl MessageBudget {
     /// has room for a decoded copy. Returns false if that does not suffice.
     fn reserve(&self, buffer: &SharedBuffer, bytes: usize) -> bool {
         self.release(buffer);
-        self.reservations.lock().push_back(MemoryReservation { buffer: Arc::clone(buffer), bytes });
+        let reservation = MemoryReservation { buffer: Arc::clone(buffer), bytes, advanced_at: Instant::now() };
+        self.reservations.lock().push_back(reservation);
 
         while self.reserved_bytes() > self.total_bytes || memory::check_room(bytes).is_err() {
-            let stalest = self.reservations.lock().pop_front();
-            let Some(stalest) = stalest else { return false };
-            *stalest.buffer.lock() = None;
-            if Arc::ptr_eq(&stalest.buffer, buffer) {
+            if self.evict_stalest_if(|stalest| !Arc::ptr_eq(&stalest.buffer, buffer)).is_none() {
                 return false;
             }
         }
+
+        // If two steps' worth of other messages do not make room for the charge, then its group is at its own limit.
+        let mut evicted_bytes = 0;
+        while buffer.lock().as_mut().is_some_and(|buffer| buffer.charge.try_resize(bytes).is_err()) {
+            let may_evict =
+                |stalest: &MemoryReservation| evicted_bytes < 2 * STEP_BYTES && !Arc::ptr_eq(&stalest.buffer, buffer);
+            let Some(bytes) = self.evict_stalest_if(may_evict) else { return false };
+            evicted_bytes += bytes;
+        }
         true
+    }
+
+    /// Evicts the message that has not advanced for the longest time, if `may_evict` holds for it. Returns its bytes.
+    fn evict_stalest_if(&self, may_evict: impl FnOnce(&MemoryReservation) -> bool) -> Option<usize> {
+        let stalest = self.reservations.lock().pop_front_if(|stalest| may_evict(stalest))?;
+        *stalest.buffer.lock() = None;
+        Some(stalest.bytes)
+    }
+
+    /// Resizes `charge` to `bytes`, and evicts stalled messages for it. Fails with 53200 if there is no room within
+    /// `wait`.
+    pub async fn make_room(&self, charge: &mut MemoryCharge, bytes: usize, wait: Duration) -> SqlResult<()> {
+        let mut waited = Duration::ZERO;
+        while let Err(error) = charge.try_resize(bytes) {
+            if !charge.could_hold(bytes) {
+                return Err(error);
+            }
+            if self.evict_stalest_if(|stalest| stalest.advanced_at.elapsed() >= STALE_AFTER).is_some() {
+                continue;
+            }
+
+            if waited >= wait {
+                return Err(error);
+            }
+            SystemClock.sleep(ROOM_POLL).await;
+            waited += ROOM_POLL;
+        }
+        Ok(())
     }
 
     fn release(&self, buffer: &SharedBuffer) {
@@ -100,13 +153,14 @@ pub(crate) struct LongMessage {
 }
 
 impl LongMessage {
-    /// Begins a message with the type byte `kind`, which has `bytes` bytes with its header.
-    pub fn new(budget: &MessageBudget, kind: u8, bytes: usize) -> Self {
+    /// Begins a message with the type byte `kind`, which has `bytes` bytes with its header. It counts for the
+    /// group of the empty `charge`.
+    pub fn new(budget: &MessageBudget, charge: MemoryCharge, kind: u8, bytes: usize) -> Self {
         let mut buffer = None;
-        if budget.could_hold(bytes) {
+        if budget.could_hold(bytes) && charge.could_hold(bytes) {
             // The pages of the buffer take memory only once they are written.
             memory::announce(bytes);
-            buffer = Some(BytesMut::with_capacity(bytes));
+            buffer = Some(Buffer { bytes: BytesMut::with_capacity(bytes), charge });
         }
 
         let buffer = Arc::new(Mutex::new(buffer));
@@ -118,9 +172,8 @@ impl LongMessage {
         let piece = input.split_to(input.len().min(self.bytes - self.arrived_bytes));
         self.arrived_bytes += piece.len();
 
-        let is_kept = self.buffer.lock().is_some();
-        if is_kept && self.arrived_bytes > self.reserved_bytes {
-            self.reserved_bytes = self.bytes.min(self.arrived_bytes.next_multiple_of(LONG_MESSAGE_BYTES));
+        if !self.is_lost() && self.arrived_bytes > self.reserved_bytes {
+            self.reserved_bytes = self.bytes.min(self.arrived_bytes.next_multiple_of(STEP_BYTES));
             if !self.budget.could_hold(self.bytes) || !self.budget.reserve(&self.buffer, self.reserved_bytes) {
                 self.budget.release(&self.buffer);
                 *self.buffer.lock() = None;
@@ -128,15 +181,20 @@ impl LongMessage {
         }
 
         if let Some(buffer) = &mut *self.buffer.lock() {
-            buffer.extend_from_slice(&piece);
+            buffer.bytes.extend_from_slice(&piece);
         }
         self.arrived_bytes == self.bytes
+    }
+
+    /// Returns whether the message has been refused or evicted.
+    pub fn is_lost(&self) -> bool {
+        self.buffer.lock().is_none()
     }
 
     /// Returns the bytes that have arrived. Fails if the message was refused or evicted.
     pub fn into_bytes(self) -> Result<BytesMut, SkippedMessage> {
         let buffer = self.buffer.lock().take();
-        buffer.ok_or(SkippedMessage { kind: self.kind, bytes: self.bytes })
+        buffer.map(|buffer| buffer.bytes).ok_or(SkippedMessage { kind: self.kind, bytes: self.bytes })
     }
 }
 
@@ -150,7 +208,7 @@ impl Drop for LongMessage {
 mod tests {
     use super::*;
 
-    const STEP: usize = LONG_MESSAGE_BYTES;
+    const STEP: usize = STEP_BYTES;
 
     fn send(message: &mut LongMessage, bytes: usize) -> bool {
         message.receive(&mut BytesMut::zeroed(bytes))
@@ -159,7 +217,8 @@ mod tests {
     #[test]
     fn the_message_that_has_not_advanced_for_longest_is_evicted() {
         let budget = MessageBudget::new(6 * STEP);
-        let [mut steady, mut trickling, mut newest] = [(); 3].map(|()| LongMessage::new(&budget, b'd', 3 * STEP));
+        let [mut steady, mut trickling, mut newest] =
+            [(); 3].map(|()| LongMessage::new(&budget, MemoryCharge::default(), b'd', 3 * STEP));
         send(&mut steady, STEP);
         send(&mut trickling, STEP + 1);
         send(&mut steady, STEP);
@@ -176,12 +235,12 @@ mod tests {
     #[test]
     fn a_message_that_is_only_announced_or_too_long_evicts_nothing() {
         let budget = MessageBudget::new(4 * STEP);
-        let mut stalled = LongMessage::new(&budget, b'd', 3 * STEP);
+        let mut stalled = LongMessage::new(&budget, MemoryCharge::default(), b'd', 3 * STEP);
         send(&mut stalled, 3 * STEP - 1);
 
-        let mut announced = LongMessage::new(&budget, b'd', 4 * STEP);
+        let mut announced = LongMessage::new(&budget, MemoryCharge::default(), b'd', 4 * STEP);
         send(&mut announced, 5);
-        let mut too_long = LongMessage::new(&budget, b'Q', 4 * STEP + 1);
+        let mut too_long = LongMessage::new(&budget, MemoryCharge::default(), b'Q', 4 * STEP + 1);
         assert!(send(&mut too_long, 4 * STEP + 1));
         assert_eq!(too_long.into_bytes(), Err(SkippedMessage { kind: b'Q', bytes: 4 * STEP + 1 }));
 

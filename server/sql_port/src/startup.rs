@@ -58,6 +58,7 @@ pub fn fatal(error: &WireError) -> Option<SqlError> {
         WireError::Io(_) => return None,
         WireError::Frame(BadFrame::TooLong(_)) => SqlState::PROGRAM_LIMIT_EXCEEDED,
         WireError::Frame(_) | WireError::Startup(_) => SqlState::PROTOCOL_VIOLATION,
+        WireError::Unread(error) => return Some(error.clone().fatal()),
         WireError::Skipped(message) => return Some(SqlError::from(*message).fatal()),
     };
     Some(SqlError::new(state, error.to_string()).fatal())

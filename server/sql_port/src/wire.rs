@@ -4,16 +4,29 @@
 //! arrived, sending is postponed, so that a pipelining client gets few packets. The buffer is also sent whenever it
 //! reaches [`OUTPUT_BYTES_HIGH`], which bounds the memory of a long result.
 //!
-//! A long message is collected in a buffer of its own, which counts against the [`MessageBudget`].
+//! A long message is collected in a buffer of its own, which counts against the [`MessageBudget`]. What waits for a
+//! client that does not read, with the statement behind it, is a [`Backlog`].
 
-use std::{future::poll_fn, io, pin::pin, task::Poll};
+use std::{
+    future::poll_fn,
+    io,
+    pin::{Pin, pin},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
 use bytes::{Buf, BufMut, BytesMut};
+use catalog::error::SqlError;
+use futures::{FutureExt, future::BoxFuture};
+use kv::Clock;
 use pgwire::messages::PgWireFrontendMessage;
+use platform::clock::SystemClock;
+use table::memory::MemoryCharge;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::{
     backend::Backend,
+    backlog::{Backlog, PROGRESS_BYTES, STALL_CHECK_INTERVAL},
     guard::{
         BadFrame, BadStartup, Frame, {self},
     },
@@ -28,8 +41,10 @@ const INPUT_BYTES: usize = 8 << 10;
 
 /// A buffer that has grown beyond this is freed once it is empty.
 const KEEP_BYTES: usize = 1 << 20;
+/// The same at the end of an answer. An idle connection's buffers are not counted, so they must be small.
+const IDLE_KEEP_BYTES: usize = 32 << 10;
 
-/// Why no message could be read. All but [`WireError::Skipped`] end the connection.
+/// Why no message could be read or sent. All but [`WireError::Skipped`] and [`WireError::Unread`] end the connection.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     /// The client or the network failed.
@@ -44,6 +59,26 @@ pub enum WireError {
     /// A long message was discarded. The next one can be read.
     #[error(transparent)]
     Skipped(SkippedMessage),
+    /// The running statement must fail with this error, because its memory is needed. The output has whole messages.
+    #[error("{}", .0.message)]
+    Unread(SqlError),
+}
+
+/// What can be given up for a client that does not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forfeit {
+    /// The running statement, which fails.
+    Statement,
+    /// The connection, with its unsent output.
+    Connection,
+}
+
+/// A wait for the client to read.
+struct Stall {
+    /// The time since the client has last made progress, and the length of the output then.
+    waited: Duration,
+    unsent_bytes: usize,
+    next_check: BoxFuture<'static, ()>,
 }
 
 /// What [`MessageStream::exchange`] has waited for.
@@ -65,6 +100,12 @@ pub struct MessageStream<S> {
     flush_due: bool,
     budget: MessageBudget,
     long_message: Option<LongMessage>,
+    /// An empty charge of the group for which messages count.
+    group: MemoryCharge,
+    backlog: Backlog,
+    /// What must go if the backlog gives way. `None` unless it counts a statement.
+    forfeit: Option<Forfeit>,
+    stall: Option<Stall>,
     /// The encoding of the strings in the messages to the client.
     pub encoding: pg::Encoding,
 }
@@ -74,7 +115,56 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
     pub fn new(stream: S, budget: MessageBudget) -> Self {
         let input = BytesMut::with_capacity(INPUT_BYTES);
         let output = BytesMut::with_capacity(INPUT_BYTES);
-        Self { stream, input, output, flush_due: false, budget, long_message: None, encoding: pg::Encoding::default() }
+        Self {
+            stream,
+            input,
+            output,
+            flush_due: false,
+            budget,
+            long_message: None,
+            group: MemoryCharge::default(),
+            backlog: Backlog::of_results(MemoryCharge::default()),
+            forfeit: None,
+            stall: None,
+            encoding: pg::Encoding::default(),
+        }
+    }
+
+    /// Counts long messages and unread results for the group of the empty `charge` from now on.
+    pub fn charge_to(&mut self, charge: MemoryCharge) {
+        self.backlog = Backlog::of_results(charge.sibling());
+        self.group = charge;
+    }
+
+    /// Notes that a statement holds `bytes` until its output has been sent. Fails if the node has no room for that.
+    pub fn hold_statement(&mut self, bytes: usize, forfeit: Forfeit) -> Result<(), WireError> {
+        self.forfeit = Some(forfeit);
+        self.backlog.grow_to(bytes).map_err(|error| self.give_way(error))
+    }
+
+    /// Notes that the statement of [`Self::hold_statement`] has ended, if there is one.
+    pub fn release_statement(&mut self) {
+        if self.forfeit.take().is_some() {
+            self.backlog.set(0);
+            self.stall = None;
+        }
+    }
+
+    /// Frees the output, or as much as is possible without losing a message. Returns what the caller must do.
+    fn give_way(&mut self, error: SqlError) -> WireError {
+        let forfeit = self.forfeit.take();
+        self.backlog.set(0);
+        self.stall = None;
+        if forfeit == Some(Forfeit::Statement) {
+            if self.output.len() <= KEEP_BYTES {
+                self.output = BytesMut::from(&self.output[..]);
+            }
+            return WireError::Unread(error);
+        }
+
+        tracing::info!(target: gateway::backend::SQL_LOG, reason = error.detail, "a SQL connection was closed to free memory");
+        self.output = BytesMut::new();
+        WireError::Io(io::ErrorKind::OutOfMemory.into())
     }
 
     /// Returns the socket, discarding any buffered input and output.
@@ -119,7 +209,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
             if bytes <= LONG_MESSAGE_BYTES {
                 return Ok(None);
             }
-            self.long_message = Some(LongMessage::new(&self.budget, self.input[0], bytes));
+            self.long_message = Some(LongMessage::new(&self.budget, self.group.sibling(), self.input[0], bytes));
         }
 
         let Some(message) = self.long_message.take_if(|message| message.receive(&mut self.input)) else {
@@ -152,7 +242,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         let was_full = !self.has_room();
         poll_fn(|context| -> Poll<Result<DuplexEvent, WireError>> {
             // Ignore a failed write. Reading fails too, but only after the last messages that the client has sent.
-            drop(pin!(self.flush()).poll(context));
+            if self.poll_send(context).is_pending()
+                && let Poll::Ready(error) = self.poll_stall(context)
+            {
+                return Poll::Ready(Err(error));
+            }
 
             loop {
                 if let Some(frame) = self.buffered()? {
@@ -168,6 +262,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
             }
         })
         .await
+    }
+
+    /// Returns the length of the unsent output.
+    pub fn unsent_bytes(&self) -> usize {
+        self.output.len()
     }
 
     /// Returns whether the unsent output is below `OUTPUT_BYTES_HIGH`.
@@ -218,36 +317,74 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
     }
 
     /// Flushes the output if it has reached `OUTPUT_BYTES_HIGH`.
-    pub async fn relieve(&mut self) -> io::Result<()> {
+    pub async fn relieve(&mut self) -> Result<(), WireError> {
         if self.output.len() >= OUTPUT_BYTES_HIGH { self.flush().await } else { Ok(()) }
     }
 
     /// Sends CopyData. A long one passes through the output buffer in pieces. Not cancel-safe.
-    pub async fn send_copy_data(&mut self, data: &[u8]) -> io::Result<()> {
+    pub async fn send_copy_data(&mut self, mut data: &[u8]) -> Result<(), WireError> {
         self.say().copy_data_header(data.len());
-        for piece in data.chunks(OUTPUT_BYTES_HIGH) {
+        while let Some(piece) = data.split_off(..data.len().min(OUTPUT_BYTES_HIGH)).filter(|piece| !piece.is_empty()) {
             self.output.extend_from_slice(piece);
-            self.relieve().await?;
+            if let Err(error) = self.relieve().await {
+                // The error can only follow a whole message.
+                if matches!(error, WireError::Unread(_)) {
+                    self.output.extend_from_slice(data);
+                }
+                return Err(error);
+            }
         }
         Ok(())
     }
 
     /// Sends all buffered output. Cancel-safe: if the future is dropped, the next call sends the rest.
-    pub async fn flush(&mut self) -> io::Result<()> {
-        self.flush_due = false;
-        if !self.output.is_empty() {
-            // `write_all_buf` would use writev, which costs more than send.
-            while !self.output.is_empty() {
-                match self.stream.write(&self.output).await? {
-                    0 => return Err(io::ErrorKind::WriteZero.into()),
-                    sent => self.output.advance(sent),
-                }
-            }
-            if self.output.try_reclaim(KEEP_BYTES) {
-                self.output = BytesMut::with_capacity(INPUT_BYTES);
+    pub async fn flush(&mut self) -> Result<(), WireError> {
+        poll_fn(|context| match self.poll_send(context) {
+            Poll::Ready(sent) => Poll::Ready(sent.map_err(WireError::Io)),
+            Poll::Pending => self.poll_stall(context).map(Err),
+        })
+        .await
+    }
+
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // `write_all_buf` would use writev, which costs more than send.
+        while !self.output.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.output))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                sent => self.output.advance(sent),
             }
         }
-        self.stream.flush().await
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+
+        let ends_answer = std::mem::take(&mut self.flush_due) && self.forfeit.is_none();
+        if self.output.try_reclaim(if ends_answer { IDLE_KEEP_BYTES } else { KEEP_BYTES }) {
+            self.output = BytesMut::with_capacity(INPUT_BYTES);
+        }
+        if self.stall.take().is_some() && self.forfeit.is_none() {
+            self.backlog.set(0);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Called while the socket takes no output. Is ready if the backlog has had to give way.
+    #[cold]
+    fn poll_stall(&mut self, context: &mut Context<'_>) -> Poll<WireError> {
+        let unsent_bytes = self.output.len();
+        self.backlog.set(self.backlog.bytes().max(unsent_bytes));
+        let next_check = || SystemClock.sleep(STALL_CHECK_INTERVAL);
+        let stall =
+            self.stall.get_or_insert_with(|| Stall { waited: Duration::ZERO, unsent_bytes, next_check: next_check() });
+
+        loop {
+            ready!(stall.next_check.poll_unpin(context));
+            stall.next_check = next_check();
+            let has_progressed = unsent_bytes + PROGRESS_BYTES <= stall.unsent_bytes;
+            stall.waited = if has_progressed { Duration::ZERO } else { stall.waited + STALL_CHECK_INTERVAL };
+            stall.unsent_bytes = if has_progressed { unsent_bytes } else { stall.unsent_bytes.max(unsent_bytes) };
+            if let Err(error) = self.backlog.check_stall(stall.waited) {
+                return Poll::Ready(self.give_way(error));
+            }
+        }
     }
 
     /// Sends a single unframed byte, the answer to an SSLRequest or a GSSENCRequest.
@@ -259,6 +396,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
     /// Discards the unsent output, which may end in half a message after a panic.
     pub fn drop_output(&mut self) {
         self.output.clear();
+        self.release_statement();
     }
 
     /// Flushes the output and shuts the socket down.
@@ -270,11 +408,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
 
     /// Reads more input. Returns `false` at the end of the stream.
     async fn fill(&mut self) -> io::Result<bool> {
-        if self.input.is_empty() && self.input.capacity() > KEEP_BYTES {
+        if self.input.is_empty() && self.long_message.is_none() && self.input.try_reclaim(2 * IDLE_KEEP_BYTES) {
             self.input = BytesMut::with_capacity(INPUT_BYTES);
         }
         self.input.reserve(if self.long_message.is_some() { LONG_MESSAGE_BYTES } else { INPUT_BYTES });
-        // A long message is charged between two reads, so one read must not bring more than one step of it.
+        // A long message is charged between two reads, so one read must not bring much of it.
         let mut room = (&mut self.input).limit(LONG_MESSAGE_BYTES);
         Ok(self.stream.read_buf(&mut room).await? > 0)
     }

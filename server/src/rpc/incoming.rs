@@ -3,23 +3,29 @@
 //! A node's connection may instead carry plain frames, ask to be relayed to another node ([`platform::relay`]),
 //! or bring a client's SQL session ([`sql_port::relay`]).
 //!
-//! A KV client shows the secret only in the header of each call. Until its first such call, its connection counts as
-//! unauthenticated: it has no slot, and newer connections may evict it. So whoever lacks the secret shuts nobody out.
+//! Without certificates, only a connection's first call shows whether it is a node's, an administrator's or a KV
+//! client's. Until it has made one, with the secret if that is demanded, it has no slot, and newer connections may
+//! evict it. So clients shut out neither administrators nor nodes, and whoever lacks the secret shuts out nobody.
 
 use std::{
     io,
     net::SocketAddr,
-    os::fd::{AsFd, OwnedFd},
+    os::fd::OwnedFd,
     pin::Pin,
     sync::{Arc, OnceLock},
     task::{Context, Poll},
 };
 
-use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
+use futures::{
+    FutureExt, Stream, StreamExt,
+    future::{self, BoxFuture},
+    stream,
+};
 use kv::{Spawn, supervisor::contain_panic};
 use node::Node;
 use platform::{
     clock::Tasks,
+    descriptors::Descriptors,
     peer_check,
     port_secret::{Callees, handshake as secret_handshake, socket_owner},
     preauth_limit::{
@@ -32,7 +38,7 @@ use platform::{
         {self},
     },
 };
-use sql_port::SqlListener;
+use sql_port::{SqlListener, grpc_calls::ConnectionMemory};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
@@ -46,7 +52,7 @@ use super::{frames, protection::Protection, services::handle_frame};
 /// The maximum number of gRPC connections for each certificate role (client, admin, node). The limits are separate so
 /// that clients cannot crowd out nodes, which need several connections to each other.
 const CONNECTIONS: usize = 2048;
-/// The maximum number of connections that have shown neither a certificate nor the secret.
+/// The maximum number of connections that have no role's slot yet.
 const PREAUTH_CONNECTIONS: usize = 512;
 
 /// The other end of a gRPC connection. Each of its requests has it as an extension.
@@ -55,30 +61,45 @@ pub struct Caller {
     pub subject: Subject,
     /// The address from which it has connected.
     pub address: SocketAddr,
-    /// Set if the connection has not proven the node's secret. Each of its calls must then carry it.
-    pub(super) bearer: Option<BearerConnection>,
-}
-
-/// The place of a connection whose calls must carry the node's secret.
-pub(super) struct BearerConnection {
+    /// Whether the connection has not proven the node's secret. Each of its calls must then carry it.
+    pub(super) owes_secret: bool,
+    /// The memory of its calls.
+    pub(super) memory: Arc<ConnectionMemory>,
     permit: PreauthPermit,
-    client_slots: Arc<Semaphore>,
+    slots: Slots,
     slot: OnceLock<OwnedSemaphorePermit>,
 }
 
-impl BearerConnection {
-    /// Counts the connection as a client's from now on, because one of its calls has the secret. Fails with
-    /// RESOURCE_EXHAUSTED if clients have too many.
-    pub(super) fn admit(&self) -> Result<(), Status> {
-        if self.slot.get().is_some() {
-            return Ok(());
+impl Caller {
+    /// Counts the connection for `role`, unless it is counted already. Fails with RESOURCE_EXHAUSTED if that role has
+    /// too many.
+    pub(super) fn admit(&self, role: CertificateRole) -> Result<(), Status> {
+        if self.slot.get().is_none() {
+            let slot = self.slots.claim(role)?;
+            self.slot.get_or_init(|| slot);
+            self.permit.leave();
         }
-
-        let too_many = |_| Status::resource_exhausted(format!("clients have {CONNECTIONS} connections to this node"));
-        let slot = self.client_slots.clone().try_acquire_owned().map_err(too_many)?;
-        self.slot.get_or_init(|| slot);
-        self.permit.leave();
         Ok(())
+    }
+}
+
+/// The connections that each role may have, by its number, with how many they are in all.
+#[derive(Clone)]
+struct Slots([(Arc<Semaphore>, usize); 3]);
+
+impl Slots {
+    fn new(descriptors: Descriptors, max_connections: usize) -> Self {
+        let mut counts = [CONNECTIONS; 3];
+        counts[CertificateRole::Client as usize] = CONNECTIONS.min(descriptors.kv_clients(max_connections));
+        counts[CertificateRole::Admin as usize] = CONNECTIONS.min(descriptors.administrators());
+        Slots(counts.map(|count| (Arc::new(Semaphore::new(count)), count)))
+    }
+
+    fn claim(&self, role: CertificateRole) -> Result<OwnedSemaphorePermit, Status> {
+        let (slots, count) = &self.0[role as usize];
+        let too_many =
+            |_| Status::resource_exhausted(format!("this node takes {count} connections of the role {role}"));
+        Arc::clone(slots).try_acquire_owned().map_err(too_many)
     }
 }
 
@@ -89,6 +110,8 @@ struct Handshake {
     protocol: Protocol,
     /// Whether the node has a secret, and the connection has not proven it.
     owes_secret: bool,
+    /// Whether a node has opened it, and not a tool or a client.
+    is_link: bool,
 }
 
 /// The extension of a request that must not be served, because its audit line could not be stored.
@@ -99,28 +122,28 @@ pub(super) struct MissingAuditLine;
 pub struct AuthenticatedConnection {
     socket: Box<dyn Socket>,
     caller: Arc<Caller>,
-    /// `None` for a [`BearerConnection`], which has its own.
-    _slot: Option<OwnedSemaphorePermit>,
-    /// Only a [`BearerConnection`] can be evicted.
-    evicted: Option<BoxFuture<'static, ()>>,
+    /// Whether another node has opened it.
+    pub(super) is_link: bool,
+    /// Ready once the connection must be closed. `None` from then on.
+    closing: Option<BoxFuture<'static, ()>>,
 }
 
 impl AuthenticatedConnection {
-    fn proven(socket: Box<dyn Socket>, subject: Subject, address: SocketAddr, slot: OwnedSemaphorePermit) -> Self {
-        let caller = Arc::new(Caller { subject, address, bearer: None });
-        AuthenticatedConnection { socket, caller, _slot: Some(slot), evicted: None }
+    fn new(socket: Box<dyn Socket>, caller: Caller, is_link: bool) -> Self {
+        let stalled = Arc::clone(&caller.memory).stalled().boxed();
+        let closing = if is_link {
+            future::pending().boxed()
+        } else {
+            future::select(caller.permit.evicted(), stalled).map(drop).boxed()
+        };
+        AuthenticatedConnection { socket, caller: Arc::new(caller), is_link, closing: Some(closing) }
     }
 
-    fn of_bearer(socket: Box<dyn Socket>, subject: Subject, bearer: BearerConnection) -> Self {
-        let evicted = Some(bearer.permit.evicted());
-        let caller = Arc::new(Caller { subject, address: bearer.permit.address, bearer: Some(bearer) });
-        AuthenticatedConnection { socket, caller, _slot: None, evicted }
-    }
-
-    /// Fails if the connection has been evicted. Otherwise the task is woken when that happens.
+    /// Fails if the connection has been evicted, or has stalled. Otherwise the task is woken when that happens.
     fn check_eviction(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if self.evicted.as_mut().is_some_and(|evicted| evicted.poll_unpin(cx).is_ready()) {
-            return Err(io::Error::other("too many connections have not shown the secret"));
+        self.closing.take_if(|closing| closing.poll_unpin(cx).is_ready());
+        if self.closing.is_none() {
+            return Err(io::Error::other("the connection's descriptor or memory is needed"));
         }
         Ok(())
     }
@@ -131,8 +154,8 @@ enum Protocol {
     Grpc,
     Frames,
     Relay,
-    /// A relayed SQL session. Holds a duplicate of the socket's descriptor.
-    Session(OwnedFd),
+    /// A relayed SQL session. Holds the socket's descriptor.
+    Session(Arc<OwnedFd>),
 }
 
 /// A gRPC interceptor that requires the caller's TLS certificate to have at least this role. Other calls fail with
@@ -166,11 +189,11 @@ pub fn admitted(
     node: Arc<Node>,
     sql_listener: Arc<SqlListener>,
     tasks: Tasks,
-) -> impl Stream<Item = io::Result<AuthenticatedConnection>> {
-    let slots = [(); 3].map(|()| Arc::new(Semaphore::new(CONNECTIONS)));
-    let accepted = stream::unfold(PreauthListener::new(listener, PREAUTH_CONNECTIONS), |mut preauth| async move {
-        Some((preauth.accept().await, preauth))
-    });
+) -> impl Stream<Item = AuthenticatedConnection> {
+    let descriptors = Descriptors::of_process();
+    let slots = Slots::new(descriptors, sql_listener.config().max_connections);
+    let preauth = PreauthListener::new(listener, PREAUTH_CONNECTIONS.min(descriptors.grpc_handshakes()));
+    let accepted = stream::unfold(preauth, |mut preauth| async move { Some((preauth.accept().await, preauth)) });
 
     let handshakes = accepted.map(move |(stream, permit)| {
         let protection = protection.clone();
@@ -184,25 +207,24 @@ pub fn admitted(
             });
             // The port's task is vital, and a stranger's bytes must not end the process.
             let identified = contain_panic(tasks.supervisor(), "gRPC handshakes", handshake).await.ok()?;
-            let Handshake { socket, subject, protocol, owes_secret } = identified
+            let Handshake { socket, subject, protocol, owes_secret, is_link } = identified
                 .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
                 .ok()?;
 
-            if owes_secret {
-                let client_slots = slots[CertificateRole::Client as usize].clone();
-                let bearer = BearerConnection { permit, client_slots, slot: OnceLock::new() };
-                let connection = AuthenticatedConnection::of_bearer(socket, subject, bearer);
-                return matches!(protocol, Protocol::Grpc).then_some(Ok(connection));
-            }
-
-            let slot = slots[subject.role as usize].clone().try_acquire_owned().ok()?;
+            let slot = if is_link { Some(slots.claim(CertificateRole::Node).ok()?) } else { None };
             match protocol {
                 Protocol::Grpc => {
-                    return Some(Ok(AuthenticatedConnection::proven(socket, subject, permit.address, slot)));
+                    if is_link {
+                        permit.leave();
+                    }
+                    let memory = ConnectionMemory::new(sql_listener.message_budget().clone());
+                    let slot = slot.map(OnceLock::from).unwrap_or_default();
+                    let caller = Caller { subject, address: permit.address, owes_secret, memory, permit, slots, slot };
+                    return Some(AuthenticatedConnection::new(socket, caller, is_link));
                 }
-                _ if subject.role != CertificateRole::Node => {}
-                Protocol::Relay => tasks.run("relay", serve_relay(socket, callees, node, slot)),
-                Protocol::Frames => tasks.run("frames of a node", serve_frames(socket, node, slot)),
+                _ if !is_link => {}
+                Protocol::Relay => tasks.run("relay", serve_relay(socket, callees, node, slot?)),
+                Protocol::Frames => tasks.run("frames of a node", serve_frames(socket, node, slot?)),
                 // Sessions keep no slot, or they could crowd out Raft. `--max-connections` limits them.
                 Protocol::Session(descriptor) => sql_listener.admit_entry_node(socket, descriptor),
             }
@@ -245,22 +267,26 @@ async fn authenticate(
         _ => None,
     };
 
-    let protocol = match marker {
-        None => Protocol::Grpc,
-        Some(relay::MARKER) => Protocol::Relay,
-        Some(SESSION_MARKER) => Protocol::Session(stream.as_fd().try_clone_to_owned()?),
-        Some(_) => Protocol::Frames,
+    let (protocol, (mut socket, subject)) = match marker {
+        None => (Protocol::Grpc, handshake(stream, protection).await?),
+        Some(relay::MARKER) => (Protocol::Relay, handshake(stream, protection).await?),
+        Some(SESSION_MARKER) => {
+            // A session's own thread blocks on this socket, as it does on that of a client.
+            let stream = sql_port::socket::Socket::new(stream)?;
+            (Protocol::Session(stream.descriptor()), handshake(stream, protection).await?)
+        }
+        Some(_) => (Protocol::Frames, handshake(stream, protection).await?),
     };
 
-    let (mut socket, subject) = match protocol {
-        // A session's own thread blocks on this socket, as it does on that of a client.
-        Protocol::Session(_) => handshake(sql_port::socket::Socket::new(stream), protection).await?,
-        _ => handshake(stream, protection).await?,
-    };
-    if first_byte == peer_check::MARKER && !owes_secret && subject.role == CertificateRole::Node {
+    let has_rights_of_node = !owes_secret && subject.role == CertificateRole::Node;
+    if first_byte == peer_check::MARKER && has_rights_of_node {
         peer_check::introduce(&mut socket, node.running_store()).await?;
     }
-    Ok(Handshake { socket, subject, protocol, owes_secret })
+
+    // Without certificates, all callers have a node's rights, but only nodes send a marker.
+    let has_marker = marker.is_some() || first_byte == peer_check::MARKER;
+    let is_link = has_rights_of_node && (has_marker || matches!(protection, Protection::Certificate(_)));
+    Ok(Handshake { socket, subject, protocol, owes_secret, is_link })
 }
 
 /// Returns whether the connection needs no secret from now on. Fails if the caller gives a wrong proof.

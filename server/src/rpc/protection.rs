@@ -60,11 +60,12 @@ impl Interceptor for Protection {
         let Protection::Secret(secret, _) = self else { return Ok(request) };
         let caller =
             request.extensions().get::<Arc<Caller>>().ok_or_else(|| Status::internal("a call has no caller"))?;
-        let Some(bearer) = &caller.bearer else { return Ok(request) };
+        if !caller.owes_secret {
+            return Ok(request);
+        }
 
         let authorization = request.metadata().get("authorization").and_then(|value| value.to_str().ok());
         if authorization.is_some_and(|value| secret.opens_all(value)) {
-            bearer.admit()?;
             return Ok(request);
         }
 

@@ -2,9 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use catalog::role::NamespaceGrant;
-use futures::future::{Either, select};
+use futures::{
+    TryFutureExt,
+    future::{Either, select},
+};
 use kv::{
     Clock, Error, SpaceError,
     space::{Mode, Namespace, ScanQuery},
@@ -12,14 +14,14 @@ use kv::{
 use node::PublicKv as Core;
 use platform::{clock::SystemClock, stubs::public_kv_server::PublicKv, tls::certificate::CertificateRole};
 use proto::wire::{
-    self, CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse, KeyValue,
+    self, CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse,
     ListNamespacesRequest, ListNamespacesResponse, ListRequest, ListResponse, NamespaceMode, ReadRequest, ReadResponse,
     WriteRequest, WriteResponse,
 };
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use self::Privilege::{Select, Update};
-use super::{incoming::Caller, services::Services};
+use super::{incoming::Caller, kv_answers::AnswerBuilder, services::Services};
 
 /// How long before its deadline the server fails a call with DEADLINE_EXCEEDED. At the deadline itself, the gRPC
 /// transport would fail it with the less helpful CANCELLED.
@@ -35,6 +37,10 @@ impl Services {
         self.node.public_kv().ok_or_else(|| {
             Status::unavailable("this node has not found its cluster yet; its log says what it waits for")
         })
+    }
+
+    fn answer_builder(&self) -> Result<AnswerBuilder<'_>, Status> {
+        Ok(AnswerBuilder::new(self.public_kv()?, self.sql_listener.message_budget()))
     }
 
     /// Returns the privileges of a request's caller on a namespace. Certificates of admins and nodes have all of them.
@@ -101,16 +107,21 @@ fn call_timeout(metadata: &MetadataMap) -> Result<Duration, Status> {
 /// Runs `call` with the timeout `patience`. If it is still running just before that time is up, it fails with
 /// DEADLINE_EXCEEDED.
 async fn with_timeout<T>(patience: Duration, call: impl Future<Output = Result<T, SpaceError>>) -> Result<T, Status> {
+    answer_in_time(patience, call.map_err(to_status)).await
+}
+
+/// Like [`with_timeout`], for a call that chooses its own status.
+async fn answer_in_time<T>(patience: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let own_timeout = patience - BEFORE_THE_TRANSPORT.min(patience / 10);
     match select(std::pin::pin!(call), SystemClock.sleep(own_timeout)).await {
-        Either::Left((answer, _)) => answer.map_err(to_status),
+        Either::Left((answer, _)) => answer,
         Either::Right(_) => {
             Err(Status::deadline_exceeded(format!("not done within {patience:?}; a write may be made yet")))
         }
     }
 }
 
-fn to_status(error: SpaceError) -> Status {
+pub(super) fn to_status(error: SpaceError) -> Status {
     let text = error.to_string();
     match error {
         SpaceError::Bad(_) => Status::invalid_argument(text),
@@ -144,10 +155,6 @@ fn to_wire(namespace: Namespace) -> wire::Namespace {
         Mode::Eventual => NamespaceMode::Eventual,
     };
     wire::Namespace { name: namespace.name, mode: mode as i32 }
-}
-
-fn to_key_values(rows: Vec<(Bytes, Bytes)>) -> Vec<KeyValue> {
-    rows.into_iter().map(|(key, value)| KeyValue { key, value }).collect()
 }
 
 #[async_trait]
@@ -185,9 +192,8 @@ impl PublicKv for Services {
         let patience = call_timeout(request.metadata())?;
         self.authorize(&request, &request.get_ref().namespace, &[Select])?;
         let ReadRequest { namespace, keys } = request.into_inner();
-        let values = with_timeout(patience, self.public_kv()?.get(&namespace, &keys)).await?;
-        let found = keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?)));
-        Ok(Response::new(ReadResponse { pairs: to_key_values(found.collect()) }))
+        let answer = self.answer_builder()?;
+        answer_in_time(patience, answer.read(self.node.client(), &namespace, &keys)).await
     }
 
     async fn write(&self, request: Request<WriteRequest>) -> RpcResult<WriteResponse> {
@@ -215,13 +221,14 @@ impl PublicKv for Services {
         self.authorize(&request, &request.get_ref().namespace, &[Select])?;
         let ListRequest { namespace, start_key, end_key, limit, reverse, keys_only, token } = request.into_inner();
         let query = ScanQuery { start: start_key, end: end_key, limit: limit as usize, reverse, keys_only, token };
-        let page = with_timeout(patience, self.public_kv()?.scan(&namespace, &query)).await?;
-        Ok(Response::new(ListResponse { pairs: to_key_values(page.rows), token: page.token }))
+        answer_in_time(patience, self.answer_builder()?.list(&namespace, &query)).await
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     #[test]

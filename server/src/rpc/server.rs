@@ -1,9 +1,12 @@
 //! The gRPC port: all services, health, reflection. Each service demands a certificate role. A node's
 //! secret is demanded in front of them all, so no service can be added without it.
+//!
+//! Clients and tools get less of HTTP/2 than nodes do, because what lies in its windows is not counted.
 
-use std::time::Duration;
+use std::{convert::Infallible, io, pin::pin, time::Duration};
 
-use futures::FutureExt;
+use axum::http::{Request, Response};
+use futures::{FutureExt, Stream, StreamExt, TryFutureExt, future::try_join3};
 use platform::{
     DESCRIPTORS, MESSAGE_BYTES_MAX,
     channels::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
@@ -15,24 +18,46 @@ use platform::{
     },
     tls::certificate::CertificateRole,
 };
-use tokio::{net::TcpListener, sync::watch};
+use tokio::{
+    net::TcpListener,
+    sync::{mpsc, watch},
+};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
-    service::{InterceptorLayer, interceptor::InterceptedService},
+    body::Body,
+    server::NamedService,
+    service::{InterceptorLayer, RoutesBuilder, interceptor::InterceptedService},
     transport::Server,
 };
-use tower::util::MapRequestLayer;
+use tower::{Service, layer::layer_fn, util::MapRequestLayer};
 use web_console::wire::samples_server::SamplesServer;
 
 use super::{
     audit,
-    incoming::{RequireRole, admitted},
+    client_calls::{ClientCalls, PUBLIC_MESSAGE_BYTES, ServiceRoles},
+    incoming::{AuthenticatedConnection, RequireRole, admitted},
     protection::Protection,
     query_tasks::QueryTasks,
     services::Services,
 };
 
-/// The limit on concurrent calls per connection, which a node's sessions share. Beyond it, callers wait.
-const STREAMS_PER_CONNECTION: u32 = 10_000;
+/// What HTTP/2 allows one connection.
+#[derive(Clone, Copy)]
+struct Http2Limits {
+    /// The number of concurrent calls. Beyond it, callers wait.
+    streams: u32,
+    stream_window_bytes: u32,
+    connection_window_bytes: u32,
+}
+
+/// All sessions of a node share its connection.
+const LINK_LIMITS: Http2Limits = Http2Limits {
+    streams: 10_000,
+    stream_window_bytes: STREAM_WINDOW_BYTES,
+    connection_window_bytes: CONNECTION_WINDOW_BYTES,
+};
+const CLIENT_LIMITS: Http2Limits =
+    Http2Limits { streams: 1_000, stream_window_bytes: 1 << 20, connection_window_bytes: 2 << 20 };
 
 /// The limit on HTTP/2 streams that a client has reset before the server accepted them. Beyond it, the crate `h2`
 /// closes the connection. With its default of 20, a few client timeouts on a busy node would fail all other calls on
@@ -42,21 +67,28 @@ const CANCELLED_STREAMS: usize = 1_000;
 /// The message limit of the cluster bootstrap and admin services, which send only addresses and short region lists.
 const SMALL_MESSAGE_BYTES: usize = 4 << 20;
 
-/// The message limit of the public KV service: the largest write, plus encoding overhead.
-const PUBLIC_MESSAGE_BYTES: usize = kv::space::BATCH_BYTES_MAX + (1 << 20);
-
 /// The HTTP/2 ping interval, by which a vanished peer is noticed and its streams are dropped.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Serves the gRPC port until `stopping` turns true, and then lets the calls in progress finish.
-pub async fn serve(
-    services: Services,
-    engine: columnar::Engine,
-    listener: TcpListener,
-    protection: Protection,
-    callees: Callees,
-    mut stopping: watch::Receiver<bool>,
-) -> anyhow::Result<()> {
+/// The services of the port, and the roles that they demand.
+#[derive(Default)]
+struct GuardedServices {
+    routes: RoutesBuilder,
+    roles: Vec<(&'static str, CertificateRole)>,
+}
+
+impl GuardedServices {
+    fn add<S>(&mut self, service: S, role: CertificateRole)
+    where
+        S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>,
+        S: NamedService + Clone + Send + Sync + 'static,
+    {
+        self.routes.add_service(InterceptedService::new(service, RequireRole(role)));
+        self.roles.push((S::NAME, role));
+    }
+}
+
+async fn all_services(services: Services, engine: columnar::Engine) -> anyhow::Result<GuardedServices> {
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_serving::<KvServer<Services>>().await;
     health.set_serving::<PublicKvServer<Services>>().await;
@@ -85,38 +117,81 @@ pub async fn serve(
         engine,
         sql_listener: services.sql_listener.clone(),
     };
+    let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
+
+    let mut all = GuardedServices::default();
+    all.add(kv, CertificateRole::Node);
+    all.add(raft, CertificateRole::Node);
+    all.add(pd, CertificateRole::Node);
+    all.add(founding, CertificateRole::Node);
+    all.add(samples, CertificateRole::Node);
+    all.add(query_tasks, CertificateRole::Node);
+    all.add(admin, CertificateRole::Admin);
+    all.add(integrity, CertificateRole::Admin);
+    all.add(encryption, CertificateRole::Admin);
+    all.add(backup, CertificateRole::Admin);
+    all.add(public, CertificateRole::Client);
+    all.routes.add_service(health_service).add_service(reflection);
+    Ok(all)
+}
+
+/// Serves the gRPC port until `stopping` turns true, and then lets the calls in progress finish.
+pub async fn serve(
+    services: Services,
+    engine: columnar::Engine,
+    listener: TcpListener,
+    protection: Protection,
+    callees: Callees,
+    stopping: watch::Receiver<bool>,
+) -> anyhow::Result<()> {
     let sql_listener = services.sql_listener.clone();
     let tasks = services.tasks.clone();
     let connections =
         admitted(listener, protection.clone(), callees, services.node.clone(), sql_listener.clone(), tasks);
-    let audit_layer = MapRequestLayer::new(move |mut request: axum::http::Request<tonic::body::Body>| {
+    let audit_layer = MapRequestLayer::new(move |mut request: Request<Body>| {
         audit::log_call(&mut request, sql_listener.gateway());
         request
     });
-    let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let GuardedServices { routes, roles } = all_services(services, engine).await?;
+    let roles = ServiceRoles::from(roles);
 
-    Server::builder()
-        .layer(InterceptorLayer::new(protection))
-        .layer(audit_layer)
-        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(STREAMS_PER_CONNECTION)
-        .http2_max_pending_accept_reset_streams(Some(CANCELLED_STREAMS))
-        .add_service(InterceptedService::new(kv, RequireRole(CertificateRole::Node)))
-        .add_service(InterceptedService::new(raft, RequireRole(CertificateRole::Node)))
-        .add_service(InterceptedService::new(pd, RequireRole(CertificateRole::Node)))
-        .add_service(InterceptedService::new(founding, RequireRole(CertificateRole::Node)))
-        .add_service(InterceptedService::new(samples, RequireRole(CertificateRole::Node)))
-        .add_service(InterceptedService::new(query_tasks, RequireRole(CertificateRole::Node)))
-        .add_service(InterceptedService::new(admin, RequireRole(CertificateRole::Admin)))
-        .add_service(InterceptedService::new(integrity, RequireRole(CertificateRole::Admin)))
-        .add_service(InterceptedService::new(encryption, RequireRole(CertificateRole::Admin)))
-        .add_service(InterceptedService::new(backup, RequireRole(CertificateRole::Admin)))
-        .add_service(InterceptedService::new(public, RequireRole(CertificateRole::Client)))
-        .add_service(health_service)
-        .add_service(reflection)
-        .serve_with_incoming_shutdown(connections, async move { stopping.wait_for(|stop| *stop).map(|_| ()).await })
-        .await?;
+    let stopped = || {
+        let mut stopping = stopping.clone();
+        async move { stopping.wait_for(|stop| *stop).map(|_| ()).await }
+    };
+    let start_server = |limits: Http2Limits| {
+        let (sender, receiver) = mpsc::channel(1);
+        let roles = roles.clone();
+        let server = Server::builder()
+            .layer(InterceptorLayer::new(protection.clone()))
+            .layer(audit_layer.clone())
+            .layer(layer_fn(move |services| ClientCalls { services, roles: roles.clone() }))
+            .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
+            .initial_stream_window_size(limits.stream_window_bytes)
+            .initial_connection_window_size(limits.connection_window_bytes)
+            .max_concurrent_streams(limits.streams)
+            .http2_max_pending_accept_reset_streams(Some(CANCELLED_STREAMS))
+            .add_routes(routes.clone().routes())
+            .serve_with_incoming_shutdown(ReceiverStream::new(receiver).map(io::Result::Ok), stopped());
+        (sender, server.err_into::<anyhow::Error>().boxed())
+    };
+
+    let (links, link_server) = start_server(LINK_LIMITS);
+    let (clients, client_server) = start_server(CLIENT_LIMITS);
+    let dealing = deal(connections.take_until(stopped()), links, clients).map(Ok);
+    try_join3(link_server, client_server, dealing).await?;
     Ok(())
+}
+
+/// Passes each connection to the server for its kind.
+async fn deal(
+    connections: impl Stream<Item = AuthenticatedConnection>,
+    links: mpsc::Sender<AuthenticatedConnection>,
+    clients: mpsc::Sender<AuthenticatedConnection>,
+) {
+    let mut connections = pin!(connections);
+    while let Some(connection) = connections.next().await {
+        let server = if connection.is_link { &links } else { &clients };
+        drop(server.send(connection).await);
+    }
 }

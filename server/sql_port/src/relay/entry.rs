@@ -17,6 +17,7 @@ use rustix::net::sockopt::set_socket_keepalive;
 use session::ConnectionSettings;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split},
+    sync::SemaphorePermit,
     time::timeout,
 };
 
@@ -82,6 +83,7 @@ pub(crate) struct HostConnection<'a> {
     host_closure: CancelToken,
     _keepalive: Keepalive,
     _registration: ClientRegistration<'a>,
+    _permit: SemaphorePermit<'a>,
 }
 
 /// The result of offering a session to the node that leads its data.
@@ -121,6 +123,8 @@ impl SqlListener {
         let Some(peers) = self.relay.peers.get() else { return Ok(Handover::NoHost) };
         let Some(address) = peers.find_host(database).await? else { return Ok(Handover::NoHost) };
 
+        let permit = self.relay_permits.try_acquire();
+        let permit = permit.map_err(|_| io::Error::other("the limit of open files allows no more relayed sessions"))?;
         let (mut socket, descriptor) = peers.connect(&address).await?;
         set_socket_keepalive(&descriptor, true)?;
         let registration = ClientRegistration::new(&self.relay, address);
@@ -130,7 +134,13 @@ impl SqlListener {
 
         let host_closure = CancelToken::default();
         let keepalive = Keepalive::new(Arc::new(descriptor), HOST_KEEPALIVE, host_closure.clone(), &self.tasks);
-        let host = HostConnection { socket, host_closure, _keepalive: keepalive, _registration: registration };
+        let host = HostConnection {
+            socket,
+            host_closure,
+            _keepalive: keepalive,
+            _registration: registration,
+            _permit: permit,
+        };
         Ok(Handover::Acceptance(host))
     }
 
@@ -168,7 +178,7 @@ impl HostConnection<'_> {
         close_deadline: Duration,
     ) -> io::Result<()> {
         // The last message of the password exchange precedes the host's first one.
-        wire.flush().await?;
+        wire.flush().await.map_err(io::Error::other)?;
         let (client, unread_input) = wire.take_over();
         copy_bidirectional(client, &unread_input, &mut self.socket, &self.host_closure, close_deadline).await
     }

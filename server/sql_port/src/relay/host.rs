@@ -70,15 +70,15 @@ impl SessionRelay {
 }
 
 impl SqlListener {
-    /// Serves a connection from an entry node in a new task. `descriptor` is a duplicate of that of `socket`.
+    /// Serves a connection from an entry node in a new task. `descriptor` is that of `socket`.
     ///
     /// **The peer must have proved that it is a node**, because it can open a session as any role.
-    pub fn admit_entry_node(self: &Arc<Self>, socket: Box<dyn Socket>, descriptor: OwnedFd) {
+    pub fn admit_entry_node(self: &Arc<Self>, socket: Box<dyn Socket>, descriptor: Arc<OwnedFd>) {
         let sql_listener = Arc::clone(self);
         self.spawn_connection(async move { sql_listener.serve_entry_node(socket, descriptor).await });
     }
 
-    async fn serve_entry_node(&self, mut socket: Box<dyn Socket>, descriptor: OwnedFd) -> io::Result<()> {
+    async fn serve_entry_node(&self, mut socket: Box<dyn Socket>, descriptor: Arc<OwnedFd>) -> io::Result<()> {
         set_socket_keepalive(&descriptor, true)?;
         let request: HostRequest = timeout(self.config().startup_deadline, messages::receive(&mut socket)).await??;
         match request.body {
@@ -97,10 +97,14 @@ impl SqlListener {
     async fn host_session(
         &self,
         mut socket: Box<dyn Socket>,
-        descriptor: OwnedFd,
+        descriptor: Arc<OwnedFd>,
         entry_gateway: u64,
         login: Login,
     ) -> io::Result<()> {
+        let Ok(_place) = self.sockets.try_acquire() else {
+            let refusal = Refusal::Unavailable("the host has too many connections".to_owned());
+            return messages::send(&mut socket, &HostResponse { refusal: Some(refusal) }).await;
+        };
         let (mut session, slot) = match self.open_hosted_session(&login).boxed().await {
             Ok(session_and_slot) => session_and_slot,
             Err(refusal) => return messages::send(&mut socket, &HostResponse { refusal: Some(refusal) }).await,
@@ -118,7 +122,7 @@ impl SqlListener {
         let mut wire = MessageStream::new(socket, self.large_message_memory.clone());
         startup::welcome(&mut session, &login.client_address, login.has_tls, login.protocol_minor, &mut wire);
         let database = session.backend().database.id;
-        let keepalive = Keepalive::start(Arc::new(descriptor), &session, &self.tasks);
+        let keepalive = Keepalive::start(descriptor, &session, &self.tasks);
         let connection = Connection::new(&mut wire, session, keepalive, phase, self.counters()).run();
         if let Err(panic) = AssertUnwindSafe(catalog::user_types::in_session(database, connection)).catch_unwind().await
         {

@@ -17,8 +17,11 @@ use crate::{
     toast::{detoast, detoast_all, detoasted_len, has_pointers},
 };
 
-/// The most bytes that the rows of a batch have with their long values, unless its first row alone has more.
+/// The most bytes that the rows of a batch have with their long values, for work that waits for no client.
 pub const BATCH_BYTES: usize = 4 << 20;
+/// The most bytes that a scan fetches at a time, unless its next row alone has more. Hundreds of statements may hold
+/// that much for clients that do not read.
+pub const READ_AHEAD_BYTES: usize = 512 << 10;
 /// How many copies of a fetched value exist at a time: the row's, and the decoded or the encoded value.
 const VALUE_COPIES: usize = 2;
 
@@ -67,7 +70,7 @@ impl Detoaster<'_> {
         Detoaster { txn: &txn, ..self }.row(value).await
     }
 
-    /// Removes the first rows of `pending_rows`, as many as fit into [`BATCH_BYTES`] and at least one. Returns them
+    /// Removes the first rows of `pending_rows`, as many as fit into [`READ_AHEAD_BYTES`] and at least one. Returns them
     /// with their wanted values inline. Fails like [`Detoaster::row`].
     pub async fn batch(self, pending_rows: &mut Vec<(Bytes, Bytes)>) -> SqlResult<Vec<(Bytes, Bytes)>> {
         if !pending_rows.iter().any(|(_, value)| has_pointers(value)) {
@@ -78,7 +81,7 @@ impl Detoaster<'_> {
         let mut batch_bytes = 0;
         for (_, value) in pending_rows.iter() {
             let row_bytes = detoasted_len(self.table, value, self.wanted_columns)?;
-            if count > 0 && batch_bytes + row_bytes > BATCH_BYTES {
+            if count > 0 && batch_bytes + row_bytes > READ_AHEAD_BYTES {
                 break;
             }
             count += 1;
@@ -93,7 +96,7 @@ impl Detoaster<'_> {
     }
 
     /// Returns the next page of `scan` with the wanted values inline, or `None` at its end. The rows that do not fit
-    /// into [`BATCH_BYTES`] wait in `pending_rows`, which must be empty at first.
+    /// into [`READ_AHEAD_BYTES`] wait in `pending_rows`, which must be empty at first.
     pub async fn next_page(self, scan: &mut Scan, pending_rows: &mut Vec<(Bytes, Bytes)>) -> SqlResult<Option<Page>> {
         if pending_rows.is_empty() {
             match scan.next_page().await? {

@@ -44,6 +44,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("server/flight/src/lib.rs", 1, "a connection"),
     ("server/flight/src/login.rs", 1, "a login"),
     ("server/flight/src/session.rs", 1, "a cancel request"),
+    ("server/flight/src/unread.rs", 1, "a result"),
     ("server/platform/src/clock.rs", 3, "the caller's task"),
     ("server/platform/src/key_source.rs", 2, "a key command"),
     ("server/platform/src/resolver.rs", 1, "a name lookup"),

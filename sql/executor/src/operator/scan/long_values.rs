@@ -15,7 +15,7 @@ use table::{
     codec::{IndexCodec, Pointers, RowDecoder},
     read::{
         cursor::IndexCursor,
-        long_values::{BATCH_BYTES, Detoaster, column_flags, decode_fetching, memory_for},
+        long_values::{Detoaster, READ_AHEAD_BYTES, column_flags, decode_fetching, memory_for},
     },
     toast::{detoasted_len, has_pointers, needs_detoast},
     write::Target,
@@ -76,7 +76,7 @@ impl LongValueReader {
         let mut rows = vec![(value.clone(), value.clone())];
         for (_, next_value) in cursor.upcoming_rows().filter(|(_, value)| has_pointers(value)).take(ahead_count) {
             let row_bytes = detoasted_len(&node.table, next_value, wanted_columns)?;
-            if batch_bytes + row_bytes > BATCH_BYTES {
+            if batch_bytes + row_bytes > READ_AHEAD_BYTES {
                 break;
             }
             batch_bytes += row_bytes;

@@ -12,6 +12,7 @@ use std::{collections::VecDeque, sync::Arc};
 use catalog::error::SqlResult;
 use futures::future::BoxFuture;
 use syntax::Command;
+use table::spill::Reservation;
 
 use super::simple::{SimpleQueryState, SimpleStatement};
 use crate::session::{
@@ -28,6 +29,9 @@ const MAX_BUFFERED_ROWS: usize = 10_000;
 /// Maximum bytes of those rows, which may have long values.
 const MAX_BUFFERED_BYTES: usize = 16 << 20;
 
+/// More bytes than these are buffered only while the pool for operators has room.
+const UNRESERVED_BYTES: usize = 64 << 10;
+
 /// The statements of a Query message, and their results, which are held back so that a retry is possible.
 pub struct Batch {
     statements_for_retry: Vec<SimpleStatement>,
@@ -35,6 +39,8 @@ pub struct Batch {
     buffered_response_steps: VecDeque<Step>,
     buffered_row_count: usize,
     buffered_bytes: usize,
+    /// The share of the operators' memory that those rows take, once they are many.
+    reservation: Option<Reservation>,
     retry_count: u32,
     retry_stage: BatchRetryStage,
 }
@@ -71,13 +77,14 @@ impl Batch {
             buffered_response_steps: VecDeque::new(),
             buffered_row_count: 0,
             buffered_bytes: 0,
+            reservation: None,
             retry_count: 0,
             retry_stage: BatchRetryStage::Buffering,
         }))
     }
 
     /// Holds a response back. A full buffer ends the stage in which a retry is possible.
-    fn buffer_response(&mut self, step: Step) {
+    fn buffer_response(&mut self, step: Step, session: &Session) {
         if let Step::Rows(batch) = &step {
             self.buffered_row_count += batch.len();
             self.buffered_bytes += batch.bytes();
@@ -85,10 +92,16 @@ impl Batch {
         self.buffered_response_steps.push_back(step);
         let is_full = self.buffered_response_steps.len() >= MAX_BUFFERED_STEPS
             || self.buffered_row_count >= MAX_BUFFERED_ROWS
-            || self.buffered_bytes >= MAX_BUFFERED_BYTES;
+            || self.buffered_bytes >= MAX_BUFFERED_BYTES
+            || (self.buffered_bytes > UNRESERVED_BYTES && !self.reserve(session));
         if is_full {
             self.retry_stage = BatchRetryStage::Sending;
         }
+    }
+
+    /// Reserves the buffered bytes. Returns false if the pool has no room for them.
+    fn reserve(&mut self, session: &Session) -> bool {
+        self.reservation.get_or_insert_with(|| session.spill_space().reservation()).try_resize(self.buffered_bytes)
     }
 
     /// Discards the buffered results and restarts from the first statement.
@@ -116,7 +129,7 @@ impl Batch {
                         {
                             self.current_attempt_queue = Some(queue);
                         }
-                        self.buffer_response(step);
+                        self.buffer_response(step, session);
                     }
                     Ok(None) => self.retry_stage = BatchRetryStage::Ended(Ok(())),
                     Err(error) if session.transaction.may_retry(&error) && self.retry_count < MAX_STATEMENT_RETRIES => {

@@ -1,6 +1,8 @@
-//! Collects the executor's rows in batches for the client.
+//! Collects the executor's rows in batches for the client, and gives them up if it does not take them.
 
 use pg::{Value, eval::value_bytes};
+
+use crate::session::{ClientRequestInProgress, Session};
 
 /// Approximate size in bytes of a batch of result rows. A statement can be retried until its first batch is sent.
 const RESULT_BATCH_BYTES: usize = 512 << 10;
@@ -38,5 +40,29 @@ impl RowBuffer {
             }
         }
         self.size_bytes + self.count < RESULT_BATCH_BYTES
+    }
+}
+
+impl Session {
+    /// Returns whether the statement whose rows are being sent may have committed writes, and so can no longer fail.
+    pub fn may_have_committed(&mut self) -> bool {
+        if self.transaction.as_open_mut().is_some() {
+            return false;
+        }
+        let portal = match &mut self.request_in_progress {
+            ClientRequestInProgress::Portal(name, _) => self.portals.get_mut(name),
+            ClientRequestInProgress::Simple(queue) => queue.running_portal(),
+            ClientRequestInProgress::Nothing | ClientRequestInProgress::Batch(_) => None,
+        };
+        portal.is_none_or(|portal| portal.plan.writes)
+    }
+
+    /// Drops the responses that [`Session::next`] has not returned yet, with the statement that computes them. The
+    /// caller must then fail the message.
+    pub fn abandon_results(&mut self) {
+        let request = std::mem::replace(&mut self.request_in_progress, ClientRequestInProgress::Nothing);
+        if let ClientRequestInProgress::Portal(name, _) = request {
+            self.close_portal(&name);
+        }
     }
 }
