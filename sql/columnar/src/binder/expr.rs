@@ -305,7 +305,10 @@ impl Binder<'_> {
     fn bind_like(&mut self, body: &str, text: &Expr, pattern: &Expr) -> SqlResult<Option<BoundExpr>> {
         let Some(Value::Text(pattern_text)) = pattern.as_const() else { return Ok(None) };
         let ends_in_escape = pattern_text.chars().rev().take_while(|letter| *letter == '\\').count() % 2 == 1;
-        if ends_in_escape || (body.contains("ic") && !pattern_text.is_ascii()) {
+        // Arrow makes a regular expression of the pattern, and nothing can cancel its search. Each `_` may double the
+        // states of that, which makes the search slow.
+        let is_simple = pattern_text.len() <= 256 && pattern_text.matches('_').count() <= 8;
+        if ends_in_escape || !is_simple {
             return Ok(None);
         }
 

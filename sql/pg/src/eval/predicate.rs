@@ -82,19 +82,7 @@ impl PatternKind {
                     other => Some(other),
                 }))
             }
-            PatternKind::Regex => {
-                let Some(rest) = pattern.strip_prefix('^').filter(|rest| !rest.contains('|')) else {
-                    return String::new();
-                };
-                let is_literal = |letter: &char| letter.is_alphanumeric() || " _-/:@,".contains(*letter);
-                let mut prefix = String::from_iter(rest.chars().take_while(is_literal));
-                // In `^abc?` the quantifier makes the `c` optional, so drop that character from the prefix. Do the same
-                // before `(`, which may open a regex comment that is followed by a quantifier.
-                if rest[prefix.len()..].starts_with(['*', '?', '{', '(']) {
-                    prefix.pop();
-                }
-                prefix
-            }
+            PatternKind::Regex => regexp::fixed_prefix(pattern),
         }
     }
 }

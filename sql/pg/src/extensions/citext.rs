@@ -12,8 +12,9 @@ use super::{
     int_argument, invalid_parameter_error, make_array, text_argument,
 };
 use crate::{
-    collation::LetterRules,
-    parse::{back_references, regex_locale, value_nesting},
+    collation::{C, LetterRules},
+    interrupt,
+    native::patterns,
 };
 
 pub(super) const EXTENSION: Extension = Extension {
@@ -102,19 +103,13 @@ fn call_builtin(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
     let missing = || Error::internal(format!("the function {name} has no body"));
     let row = builtin::procs_named(name).find(|row| row.argtypes == types).ok_or_else(missing)?;
 
-    let is_ascii = rules_of(call) == LetterRules::Ascii;
-    let call = Call { session: call.session, args: &types, ret: row.rettype, variadic: false, want: None };
-    let arguments: Vec<Value> = texts.iter().map(|text| Value::text(*text)).collect();
-    let arguments = if is_ascii {
-        std::borrow::Cow::Borrowed(&arguments[..])
-    } else {
-        regex_locale::expand_arguments(row.oid, &arguments)?
-    };
-    if regex_locale::takes_pattern(row.oid) {
-        value_nesting::check_regex(&arguments)?;
-        back_references::check(&arguments)?;
+    interrupt::allocate(texts.iter().map(|text| text.len()).sum())?;
+    let mut arguments: Vec<Value> = texts.iter().map(|text| Value::text(*text)).collect();
+    if patterns::takes_regex(row.oid) && rules_of(call) == LetterRules::Ascii {
+        arguments.push(Value::Oid(C));
     }
 
+    let call = Call { session: call.session, args: &types, ret: row.rettype, variadic: false, want: None };
     let body = crate::native::body(row.oid);
     if row.retset {
         return Ok(make_array(body.call_set(&call, &arguments)?.into_iter().flatten()));

@@ -4,7 +4,7 @@
 //! A call of PostgreSQL's function is rewritten to call the replacement, which has its own oid and is run
 //! by `call`. To add a replacement, add a line to `FUNCTIONS`.
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use rupg_common::{Error, Result};
 use rupg_func::Call;
@@ -29,10 +29,10 @@ use crate::{
         json_rows::{self, FORMS, Signature},
         partition_hash as hash, partition_tree, record_functions,
     },
-    native,
+    native::{self, patterns},
     node::{Expr, ExprKind, Func, FuncForm, SqlValue},
     oids::{FIRST_USER, OWN_FUNCTIONS},
-    parse::{back_references, regex_locale, regex_pieces, value_nesting},
+    parse::regex_locale,
 };
 
 /// How FlareDB implements a built-in function in place of the rupg library's version.
@@ -53,18 +53,16 @@ enum Implementation {
     /// Runs a function for the arguments that the rupg library gets wrong. If that function returns `None`, the rupg
     /// library's implementation is used.
     Partial(fn(&[Value]) -> Result<Option<Value>>),
-    /// Lower-cases the text arguments and then calls the rupg library's implementation, whose own case folding handles
-    /// only ASCII letters.
-    Caseless,
-    /// Adapts the regular expression to non-ASCII text (see [`regex_locale`]), and then calls the rupg library's
-    /// implementation.
-    Regex,
+    /// ILIKE, or a function that takes a regular expression. Its body in [`patterns`] needs the rules of the collation.
+    Pattern,
+    /// A function that takes a `jsonpath`, whose regular expressions [`regex_locale`] adapts to non-ASCII text.
+    JsonPath,
     /// A text search function such as `to_tsvector`. Lower-cases the non-ASCII letters of its arguments, and then calls
     /// the rupg library's implementation (see [`text_search`]).
     TextSearch,
     /// A function that splits a text into text search tokens. Implemented by [`text_search::ts_parse_rows`].
     TextTokens,
-    /// Matches a text against an array of patterns (`ANY` or `ALL`). Implemented by [`match_array`].
+    /// Matches a text against an array of patterns (`ANY` or `ALL`). Implemented by [`patterns::match_array`].
     MatchArray,
     /// Runs a FlareDB function that receives the argument values, their types and the session's settings.
     Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
@@ -200,9 +198,9 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
 ];
 
 /// The `pg_proc` oids of ILIKE and NOT ILIKE for `text` and `character`. The variants for `name` are not listed: that
-/// type has the collation "C", for which the rupg library's ASCII-only version is correct.
+/// type has the collation "C".
 const ILIKE: [u32; 4] = [1633, 1634, 1660, 1661];
-/// The made-up `pg_proc.oid` of FlareDB's internal function [`match_array`]. PostgreSQL has no function with this oid.
+/// The made-up `pg_proc.oid` of FlareDB's internal function [`patterns::match_array`]. PostgreSQL has no function with this oid.
 const MATCH_ARRAY: u32 = 9989;
 /// The `pg_proc.oid` of `lower(text)`.
 const LOWER: u32 = 870;
@@ -218,7 +216,7 @@ fn replacement(function: u32) -> Option<Implementation> {
         .or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
         .or_else(|| collations::runtime::implementation(function).map(Implementation::Called))
         .or_else(|| matches!(function, 2923..=2930 | 2933..=2938).then_some(Implementation::XmlMapping))
-        .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
+        .or_else(|| takes_pattern(function).then_some(Implementation::Pattern))
         .or_else(|| record_functions::OIDS.contains(&function).then_some(Implementation::SessionRecords))
         .or_else(|| record_functions::LISTINGS.contains(&function).then_some(Implementation::SessionRecords))
         .or_else(|| {
@@ -231,26 +229,26 @@ fn replacement(function: u32) -> Option<Implementation> {
                 .find(|candidate| candidate.0 == function)
                 .map(|_| Implementation::SessionRecords)
         })
-        .or_else(|| {
-            (regex_locale::takes_pattern(function) || regex_locale::takes_jsonpath(function))
-                .then_some(Implementation::Regex)
-        })
+        .or_else(|| regex_locale::takes_jsonpath(function).then_some(Implementation::JsonPath))
         .or_else(|| text_search::input_kind(function).map(|_| Implementation::TextSearch))
+}
+
+/// Returns whether the built-in function with this oid matches a pattern by the cases or the classes of letters.
+fn takes_pattern(function: u32) -> bool {
+    patterns::takes_regex(function) || ILIKE.contains(&function)
 }
 
 /// Returns whether this is FlareDB's replacement of a built-in function whose result depends on the collation.
 pub(crate) fn uses_collation(function: u32) -> bool {
     let oid = original_oid(function);
     is_override(function)
-        && (oid == MATCH_ARRAY
-            || regex_locale::takes_pattern(oid)
-            || matches!(replacement(oid), Some(Implementation::Text(_) | Implementation::Caseless)))
+        && (oid == MATCH_ARRAY || takes_pattern(oid) || matches!(replacement(oid), Some(Implementation::Text(_))))
 }
 
 /// Returns whether a call for which [`uses_collation`] holds changes the case of whole texts, as `lower` and ILIKE do.
 pub(crate) fn changes_case(call: &Func) -> bool {
     let oid = array_match_function(call).unwrap_or(original_oid(call.oid));
-    matches!(replacement(oid), Some(Implementation::Text(_) | Implementation::Caseless))
+    ILIKE.contains(&oid) || matches!(replacement(oid), Some(Implementation::Text(_)))
 }
 
 /// If the call matches a text against an array of patterns, returns the oid of the operator's function.
@@ -450,9 +448,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
             ExprKind::Window(call) => &mut call.oid,
             // For an operator with ANY or ALL, the rupg library cannot call FlareDB's replacement functions. So turn
             // the whole expression into a call of FlareDB's `match_array`.
-            ExprKind::ScalarArrayOp { func, args, any, .. }
-                if ILIKE.contains(func) || regex_locale::takes_pattern(*func) =>
-            {
+            ExprKind::ScalarArrayOp { func, args, any, .. } if takes_pattern(*func) => {
                 let constants = [(Value::Oid(*func), OID), (Value::Bool(*any), BOOL)];
                 args.extend(constants.map(|(value, constant_type)| Expr::new(ExprKind::Const(value), constant_type)));
                 expr.kind = ExprKind::Func(plain_call(OWN_FUNCTIONS + MATCH_ARRAY, std::mem::take(args)));
@@ -527,29 +523,20 @@ pub(crate) fn call(
     }
 
     let oid = original_oid(function);
+    if oid == MATCH_ARRAY {
+        return patterns::match_array(call, arguments).map(|value| vec![value]);
+    }
+    if takes_pattern(oid) {
+        return call_native(oid, call, arguments);
+    }
+
     let (arguments, cases) = collations::split_character_rules(function, arguments);
     let is_c = cases == CharacterRules::Ascii;
     let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
-    let arguments = with_locale_pattern(oid, arguments, cases)?;
-    let arguments = &*arguments;
-    if regex_locale::takes_pattern(oid) {
-        value_nesting::check_regex(arguments)?;
-        back_references::check(arguments)?;
-    }
-
-    let body = native::body(oid);
-    let kernel = |arguments: &[Value]| body.call(call, arguments);
-    let newer = || kernel(arguments);
-    let library = |arguments: &[Value]| -> Result<Vec<Value>> {
-        match body.set_kernel {
-            Some(_) => Ok(body.call_set(call, arguments)?.into_iter().flatten().collect()),
-            None => kernel(arguments).map(|value| vec![value]),
-        }
-    };
-    let unchanged = |arguments: &[Value]| regex_pieces::call(call, oid, arguments, &library);
+    let newer = || native::body(oid).call(call, arguments);
 
     let value = match replacement(oid) {
-        Some(Implementation::Text(_) | Implementation::Caseless) if is_c => newer()?,
+        Some(Implementation::Text(_)) if is_c => newer()?,
         Some(Implementation::Text(_))
             if let (CharacterRules::Of(collator), [Value::Text(text)]) = (cases, arguments) =>
         {
@@ -560,16 +547,16 @@ pub(crate) fn call(
                 _ => collator.initcap(text)?,
             })
         }
-        Some(Implementation::MatchArray) => match_array(call, arguments, cases)?,
         Some(Implementation::TextSearch) => super::text_search::call(oid, call, arguments)?,
         Some(Implementation::TextTokens) => return text_search::ts_parse_rows(oid, call, arguments),
-        Some(Implementation::Regex) => return unchanged(arguments),
+        Some(Implementation::JsonPath) => {
+            return call_native(oid, call, &regex_locale::expand_jsonpath_arguments(arguments)?);
+        }
         Some(Implementation::Set(run)) => return run(arguments),
         Some(Implementation::SessionSet(run)) => return run(arguments, around.host),
         Some(Implementation::SessionRecords) => return record_functions::call(oid, arguments, around.host),
         Some(Implementation::JsonRows(form)) => return json_rows::populate_rows(form, call, arguments),
         Some(Implementation::Partial(run)) => run(arguments)?.map_or_else(newer, Ok)?,
-        Some(Implementation::Caseless) => kernel(&lowercase_operands(arguments, cases)?)?,
         // `current_setting` may be evaluated without a session, for example in a column default or a CHECK. A custom
         // setting (one with a dot in its name) is then read from the `SessionSnapshot`.
         None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom_setting(arguments) => {
@@ -581,6 +568,15 @@ pub(crate) fn call(
         _ => call_scalar(function, arguments, around)?,
     };
     Ok(vec![value])
+}
+
+/// Returns the value, or all values, of the native body of a built-in function.
+fn call_native(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
+    let body = native::body(function);
+    match body.set_kernel {
+        Some(_) => Ok(body.call_set(call, arguments)?.into_iter().flatten().collect()),
+        None => body.call(call, arguments).map(|value| vec![value]),
+    }
 }
 
 fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Result<Value> {
@@ -604,8 +600,8 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
         | Implementation::SessionSet(_)
         | Implementation::SessionRecords
         | Implementation::Partial(_)
-        | Implementation::Caseless
-        | Implementation::Regex
+        | Implementation::Pattern
+        | Implementation::JsonPath
         | Implementation::TextSearch
         | Implementation::TextTokens
         | Implementation::MatchArray
@@ -613,27 +609,6 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
         | Implementation::Regression
         | Implementation::JsonRows(_) => Err(Error::internal("a function that runs elsewhere")),
     }
-}
-
-/// Returns the arguments of a function, with its regular expression, if any, adapted to the character classes of `rules`.
-fn with_locale_pattern(function: u32, arguments: &[Value], rules: CharacterRules) -> Result<Cow<'_, [Value]>> {
-    match rules {
-        CharacterRules::Ascii => Ok(Cow::Borrowed(arguments)),
-        CharacterRules::Of(collator) => {
-            regex_locale::expand_pattern_arguments(function, arguments, collator.follows_unicode())
-        }
-        CharacterRules::Unicode => regex_locale::expand_arguments(function, arguments),
-    }
-}
-
-/// Lower-cases the operands of ILIKE, for the rupg library's version of it, which knows only ASCII letters.
-fn lowercase_operands(operands: &[Value], cases: CharacterRules) -> Result<Vec<Value>> {
-    let one = |value: &Value| match (value, cases) {
-        (Value::Text(text), CharacterRules::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
-        (Value::Text(text), CharacterRules::Of(collator)) => collator.lower(text).map(Value::Text),
-        _ => Ok(value.clone()),
-    };
-    operands.iter().map(one).collect()
 }
 
 /// Returns the schemas that the search path names, without the implicit temporary schema at its start.
@@ -684,36 +659,6 @@ fn unnest_rows(arguments: &[Value]) -> Result<Vec<Value>> {
         Ok(value.clone().unwrap_or(Value::Null))
     };
     array.values.iter().map(element).collect()
-}
-
-/// Evaluates `text op ANY (patterns)` or `text op ALL (patterns)`. The arguments are the text, the pattern array, the
-/// oid of the operator's function, and a flag that is true for ANY.
-fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> Result<Value> {
-    let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
-        return Ok(Value::Null);
-    };
-
-    let operator = native::body(*function);
-    let mut result = Value::Bool(!any);
-    for pattern in &patterns.values {
-        let Some(pattern) = pattern.as_ref().filter(|_| !text.is_null()) else {
-            result = Value::Null;
-            continue;
-        };
-
-        let pair = [text.clone(), pattern.clone()];
-        let pair = if ILIKE.contains(function) { lowercase_operands(&pair, cases)? } else { pair.into() };
-        let pair = with_locale_pattern(*function, &pair, cases)?;
-        if regex_locale::takes_pattern(*function) {
-            value_nesting::check_regex(&pair)?;
-            back_references::check(&pair)?;
-        }
-
-        if operator.call(call, &pair)? == Value::Bool(*any) {
-            return Ok(Value::Bool(*any));
-        }
-    }
-    Ok(result)
 }
 
 /// Upper-cases a letter like `towupper`, which always returns one character: ß is unchanged.

@@ -3,14 +3,19 @@
 //! Which text a group captures depends on the matcher: PostgreSQL's prefers the longest alternative, and most others
 //! the first.
 
-/// The longest identity that is searched, in bytes. The library's matcher takes more than linear time.
+use regexp::{Locale, Occurrence, Options, Pattern};
+
+/// The longest identity that is searched, in bytes. Nothing can cancel the search.
 const MAX_IDENTITY_BYTES: usize = 1024;
 
 /// Returns what the first group of `pattern` captures in `identity`; `None` if there is no match, or the pattern is
-/// invalid. The caller must have bounded the nesting of `pattern`.
+/// invalid. The pattern must have no back reference, which could take exponential time.
 pub fn first_group(pattern: &str, identity: &str) -> Option<String> {
     if identity.len() > MAX_IDENTITY_BYTES {
         return None;
     }
-    rupg_func::auth_search(pattern, identity).ok()??.group
+    let pattern = Pattern { source: pattern, options: Options::new(Locale::Ascii), check: |_, _| Ok(()) };
+    let has_group = pattern.group_count().ok()? > 0;
+    let group = pattern.find(identity, Occurrence::FIRST, 1).ok()?.filter(|_| has_group)?;
+    Some(identity[group].to_owned())
 }

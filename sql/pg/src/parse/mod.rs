@@ -16,8 +16,6 @@ pub mod parsed;
 pub(crate) mod passwords;
 pub mod past_clause;
 pub(crate) mod regex_locale;
-pub(crate) mod regex_pieces;
-pub(crate) mod regex_translation;
 pub mod settings;
 pub(crate) mod subject;
 pub(crate) mod tokens;

@@ -6,118 +6,12 @@
 //!   'Éß' ~* 'é\w'      →      'Éß' ~* '[éÉ][\wÉß]'
 //! ```
 
-use std::{borrow::Cow, collections::BTreeSet, ops::RangeInclusive, sync::LazyLock};
+use std::{borrow::Cow, collections::BTreeSet};
 
-use regex::Regex;
 use rupg_common::Result;
 use rupg_types::{JSONPATH_REGEX_ICASE, JSONPATH_REGEX_QUOTE, JSONPATH_REGEX_WSPACE, PathItem, Value};
 
 use crate::parse::parsed::not_yet;
-
-/// The ASCII control characters that are spaces only for ICU.
-const SEPARATORS: RangeInclusive<char> = '\x1c'..='\x1f';
-
-/// The members of ICU's character classes, by their general categories in Unicode.
-static ICU_CLASSES: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
-    let classes = [
-        ("alpha", r"\p{L}"),
-        ("upper", r"\p{Lu}"),
-        ("lower", r"\p{Ll}"),
-        ("digit", r"\p{Nd}"),
-        ("alnum", r"[\p{L}\p{Nd}]"),
-        ("punct", r"\p{P}"),
-        ("space", r"[\p{Z}\x1c-\x1f\x85]"),
-        ("print", r"\P{C}"),
-        ("graph", r"[^\p{C}\p{Z}]"),
-    ];
-    classes.into_iter().filter_map(|(name, members)| Some((name, Regex::new(members).ok()?))).collect()
-});
-
-/// Returns false if a pattern certainly has no character class, and none of the escapes that depend on one.
-pub(crate) fn may_have_class(pattern: &str) -> bool {
-    pattern.contains("[:") || has_escape(pattern, "dDsSwWmMyY")
-}
-
-/// Returns false if ICU's character classes certainly make no difference for a pattern as long as the text is ASCII.
-pub(crate) fn may_differ_in_ascii(pattern: &str) -> bool {
-    pattern.contains("[:punct:]") || pattern.contains("[:space:]") || has_escape(pattern, "sS")
-}
-
-fn has_escape(pattern: &str, letters: &str) -> bool {
-    pattern.split('\\').skip(1).any(|rest| rest.starts_with(|first: char| letters.contains(first)))
-}
-
-/// Where a regular expression function gets its flags from.
-enum FlagSource {
-    Fixed(&'static str),
-    /// The regex flags are in the function's first text argument at or after this 0-based position.
-    Argument(usize),
-}
-
-/// Returns how the regex function with this oid gets its flags, such as `i`: they are either fixed or an argument.
-/// Returns `None` for any other function.
-///
-/// The operators on `name` are not listed, because that type has the collation "C" and needs no non-ASCII handling.
-fn flag_source(function: u32) -> Option<FlagSource> {
-    Some(match function {
-        // The case-insensitive operators `~*` and `!~*`.
-        1238 | 1239 | 1656 | 1657 => FlagSource::Fixed("i"),
-        // The case-sensitive operators `~` and `!~`, and the function `substring`.
-        1254 | 1256 | 1658 | 1659 | 2073 => FlagSource::Fixed(""),
-        // The variants of `regexp_replace`.
-        2284 | 2285 | 6251..=6253 => FlagSource::Argument(3),
-        // The other `regexp_…` functions.
-        2763..=2768 | 3396 | 3397 | 6254..=6269 => FlagSource::Argument(2),
-        _ => return None,
-    })
-}
-
-/// Returns whether the function's first two arguments are a subject string and a regular expression.
-pub(crate) fn takes_pattern(function: u32) -> bool {
-    flag_source(function).is_some()
-}
-
-/// Returns the arguments of a regex function, with the pattern extended so that character classes and case-insensitive
-/// matching also work for non-ASCII characters. The arguments of other functions are returned unchanged. Fails with
-/// 0A000 if the pattern cannot be extended.
-pub(crate) fn expand_arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
-    if takes_jsonpath(function) {
-        return expand_jsonpath_arguments(arguments);
-    }
-    expand_pattern_arguments(function, arguments, false)
-}
-
-/// Like [`expand_arguments`], for a function that takes a pattern. With `is_icu`, the character classes are those of ICU
-/// instead of the C library.
-pub(crate) fn expand_pattern_arguments(function: u32, arguments: &[Value], is_icu: bool) -> Result<Cow<'_, [Value]>> {
-    let (Some(place), [Value::Text(subject), Value::Text(pattern), ..]) = (flag_source(function), arguments) else {
-        return Ok(Cow::Borrowed(arguments));
-    };
-    let differs_in_ascii =
-        || pattern.contains("[:punct:]") || subject.contains(|character: char| SEPARATORS.contains(&character));
-    if subject.is_ascii() && !(is_icu && differs_in_ascii()) {
-        return Ok(Cow::Borrowed(arguments));
-    }
-
-    let mut changed = arguments.to_vec();
-    let mut flags = String::new();
-    match place {
-        FlagSource::Fixed(fixed) => flags += fixed,
-        FlagSource::Argument(first) => {
-            if let Some(Value::Text(text)) =
-                changed.iter_mut().skip(first).find(|value| matches!(value, Value::Text(_)))
-            {
-                flags += text;
-                // The flag `q` means that the pattern is a literal string. Remove it, because the function
-                // `expand_pattern` below turns that string into an escaped regular expression.
-                text.retain(|flag| flag != 'q');
-            }
-        }
-    }
-
-    changed[1] = Value::Text(expand_pattern(pattern, flags, subject, is_icu)?);
-    Ok(Cow::Owned(changed))
-}
 
 /// Returns whether the function takes a document, a `jsonpath` and optional variables: `jsonb_path_…`, `@?` and `@@`.
 pub(crate) fn takes_jsonpath(function: u32) -> bool {
@@ -168,7 +62,7 @@ pub(crate) fn expand_jsonpath_arguments(arguments: &[Value]) -> Result<Cow<'_, [
         if let PathItem::LikeRegex { pattern, flags, .. } = item {
             let letters = [(JSONPATH_REGEX_ICASE, 'i'), (JSONPATH_REGEX_QUOTE, 'q')].into_iter();
             let letters = letters.filter(|(bit, _)| *flags & *bit != 0).map(|(_, letter)| letter).collect();
-            *pattern = expand_pattern(pattern, letters, &subject, false)?;
+            *pattern = expand_pattern(pattern, letters, &subject)?;
             *flags &= !(JSONPATH_REGEX_QUOTE | JSONPATH_REGEX_WSPACE);
         }
         Ok(())
@@ -179,7 +73,7 @@ pub(crate) fn expand_jsonpath_arguments(arguments: &[Value]) -> Result<Cow<'_, [
     Ok(Cow::Owned(changed))
 }
 
-fn expand_pattern(pattern: &str, mut flags: String, subject: &str, is_icu: bool) -> Result<String> {
+fn expand_pattern(pattern: &str, mut flags: String, subject: &str) -> Result<String> {
     let mut expanded = String::new();
     let mut rest = pattern;
     if !flags.contains('q') {
@@ -194,11 +88,7 @@ fn expand_pattern(pattern: &str, mut flags: String, subject: &str, is_icu: bool)
     }
 
     let expander = PatternExpander {
-        letters: subject
-            .chars()
-            .filter(|letter| !letter.is_ascii() || (is_icu && SEPARATORS.contains(letter)))
-            .collect(),
-        is_icu,
+        letters: subject.chars().filter(|letter| !letter.is_ascii()).collect(),
         ignores_case: flags.rfind('i') > flags.rfind('c'),
         has_escapes: !flags.contains(['b', 'e']),
     };
@@ -265,9 +155,8 @@ fn other_case(letter: char) -> Option<char> {
 
 /// The state needed to extend a regex pattern with the non-ASCII characters that it should match.
 struct PatternExpander {
-    /// The non-ASCII characters of the subject string, and under ICU also its [`SEPARATORS`].
+    /// The non-ASCII characters of the subject string.
     letters: BTreeSet<char>,
-    is_icu: bool,
     ignores_case: bool,
     /// The pattern is an advanced regular expression (ARE), so it has backslash escapes such as `\w`.
     has_escapes: bool,
@@ -284,10 +173,6 @@ impl PatternExpander {
     /// Returns the non-ASCII characters of the searched string that belong to a character class. `name` is the class's
     /// name, such as `alpha`, or its escape letter, such as `w`.
     fn class_members(&self, name: &str) -> String {
-        if self.is_icu {
-            return self.icu_class_members(name);
-        }
-
         let is_space = |letter: char| letter.is_whitespace() && !"\u{85}\u{a0}\u{2007}\u{202f}".contains(letter);
         let is_member = |letter: &char| match name {
             "upper" if !self.ignores_case => letter.is_uppercase(),
@@ -302,38 +187,12 @@ impl PatternExpander {
         self.letters.iter().copied().filter(is_member).collect()
     }
 
-    fn icu_class_members(&self, name: &str) -> String {
-        let name = match name {
-            "upper" | "lower" if self.ignores_case => "alpha",
-            "word" | "w" | "W" => "alnum",
-            "s" | "S" => "space",
-            "d" | "D" => "digit",
-            other => other,
-        };
-
-        let Some((_, members)) = ICU_CLASSES.iter().find(|(candidate, _)| *candidate == name) else {
-            return String::new();
-        };
-        self.letters.iter().filter(|letter| members.is_match(letter.encode_utf8(&mut [0; 4]))).collect()
-    }
-
-    /// Returns what to write for the ASCII members of the class `name` inside a bracket expression. ICU counts no
-    /// symbols, such as `+`, as punctuation.
-    fn ascii_class(&self, name: &str) -> String {
-        match (name, self.has_escapes) {
-            ("punct", true) if self.is_icu => r"\!-\#%-*,-/;?@\[-\]_{}:".to_owned(),
-            ("punct", false) if self.is_icu => r"!-#%-*,-/;?@[\[.].]_{}:".to_owned(),
-            _ => format!("[:{name}:]"),
-        }
-    }
-
     /// Returns the replacement for an escape such as `\w` outside a bracket expression, so that it also handles the
     /// non-ASCII characters of the searched string.
     fn expand_escape(&self, letter: char) -> Result<String> {
         let word = format!("[\\w{}]", self.class_members("w"));
         let has_both_cases = |letter: &char| other_case(*letter).is_some_and(|other| self.letters.contains(&other));
         Ok(match letter {
-            'd' | 'D' if self.is_icu => format!("[{}]", self.expand_class_escape(letter)),
             'w' | 's' | 'W' | 'S' => format!("[{}]", self.expand_class_escape(letter)),
             'm' => format!("(?<!{word})(?={word})"),
             'M' => format!("(?<={word})(?!{word})"),
@@ -354,8 +213,6 @@ impl PatternExpander {
         let others = || String::from_iter(self.letters.iter().filter(|letter| !members.contains(**letter)));
         match letter {
             'W' => format!(r"{}\u0001-/:-@\[-\^`-`{{-\u007f", others()),
-            'D' if self.is_icu => format!(r"{}\u0001-/:-\u007f", others()),
-            'S' if self.is_icu => format!(r"{}\u0001-\u0008\u000e-\u001b!-\u007f", others()),
             'S' => format!(r"{}\u0001-\u0008\u000e-\u001f!-\u007f", others()),
             _ => format!("{members}\\{letter}"),
         }
@@ -373,7 +230,7 @@ impl PatternExpander {
                 return (expanded + "]", at + 1);
             }
             if let Some((name, _)) = rest.strip_prefix("[:").and_then(|class| class.split_once(":]")) {
-                expanded.extend([self.class_members(name), self.ascii_class(name)]);
+                expanded.extend([self.class_members(name), format!("[:{name}:]")]);
                 at += name.len() + 4;
                 continue;
             }

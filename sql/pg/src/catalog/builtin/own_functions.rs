@@ -84,7 +84,7 @@ fn information_schema_function(number: u32, name: &'static str, argtypes: &'stat
 pub(crate) fn own_rows() -> &'static [ProcRow] {
     static ROWS: LazyLock<Vec<ProcRow>> = LazyLock::new(|| {
         let mut rows = vec![
-            internal(9989, "", &[TEXT, TEXT_ARRAY, OID, BOOL], BOOL),
+            ProcRow { src: "match_array", ..internal(9989, "", &[TEXT, TEXT_ARRAY, OID, BOOL], BOOL) },
             ProcRow { volatile: b's', ..internal(9957, "current_of", &[TEXT, OID, BOOL], BYTEA) },
             ProcRow { strict: true, ..internal(ROW_LOCATOR, "row_locator", &[TID], TID) },
             ProcRow { strict: true, ..internal(ROW_LOCATORS, "row_locators", &[TID_ARRAY], TID_ARRAY) },

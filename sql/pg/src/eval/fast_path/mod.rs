@@ -5,10 +5,10 @@
 
 pub(crate) mod decimal;
 pub(super) mod jsonb;
-mod regex_match;
 
 use std::cmp::Ordering;
 
+use regexp::Locale;
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{
     ArrayDim, Numeric, Value,
@@ -16,6 +16,7 @@ use rupg_types::{
 };
 
 use self::decimal::Decimal;
+use crate::native::patterns;
 
 /// A fast implementation of a function. The last parameter of `Unary` and `Binary` is the result type's oid.
 #[derive(Clone, Copy)]
@@ -55,14 +56,14 @@ fn for_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
         (NUMERIC, "-", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_sub(Decimal::of(b)?)?.into()),
         (NUMERIC, "*", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_mul(Decimal::of(b)?)?.into()),
         (TEXT, "||", TEXT) => |a, b, _| concatenate(a.as_str()?, b.as_str()?),
-        (TEXT | NAME, "~~", TEXT) => |a, b, _| Some(Value::Bool(like(a.as_str()?, b.as_str()?)?)),
-        (TEXT | NAME, "!~~", TEXT) => |a, b, _| Some(Value::Bool(!like(a.as_str()?, b.as_str()?)?)),
+        (TEXT | NAME, "~~", TEXT) => |a, b, _| Some(Value::Bool(like(a, b)?)),
+        (TEXT | NAME, "!~~", TEXT) => |a, b, _| Some(Value::Bool(!like(a, b)?)),
         (TEXT, "~~*", TEXT) => |a, b, _| Some(Value::Bool(ilike(a, b)?)),
         (TEXT, "!~~*", TEXT) => |a, b, _| Some(Value::Bool(!ilike(a, b)?)),
-        (TEXT, "~", TEXT) => |a, b, _| Some(Value::Bool(regex_match::is_match(a.as_str()?, b.as_str()?, false)?)),
-        (TEXT, "!~", TEXT) => |a, b, _| Some(Value::Bool(!regex_match::is_match(a.as_str()?, b.as_str()?, false)?)),
-        (TEXT, "~*", TEXT) => |a, b, _| Some(Value::Bool(regex_match::is_match(a.as_str()?, b.as_str()?, true)?)),
-        (TEXT, "!~*", TEXT) => |a, b, _| Some(Value::Bool(!regex_match::is_match(a.as_str()?, b.as_str()?, true)?)),
+        (TEXT, "~", TEXT) => |a, b, _| Some(Value::Bool(is_match(a, b, false)?)),
+        (TEXT, "!~", TEXT) => |a, b, _| Some(Value::Bool(!is_match(a, b, false)?)),
+        (TEXT, "~*", TEXT) => |a, b, _| Some(Value::Bool(is_match(a, b, true)?)),
+        (TEXT, "!~*", TEXT) => |a, b, _| Some(Value::Bool(!is_match(a, b, true)?)),
         (oid::JSONB, "@>", oid::JSONB) => |a, b, _| jsonb::contains(a.as_str()?, b.as_str()?).map(Value::Bool),
         _ => return None,
     }))
@@ -183,17 +184,14 @@ fn concatenate(left: &str, right: &str) -> Option<Value> {
     (left.len() + right.len() < super::LARGE_VALUE_BYTES).then(|| Value::Text([left, right].concat()))
 }
 
-fn ilike(text: &Value, pattern: &Value) -> Option<bool> {
-    like(&as_ascii(text)?.to_ascii_lowercase(), &as_ascii(pattern)?.to_ascii_lowercase())
+fn like(text: &Value, pattern: &Value) -> Option<bool> {
+    patterns::is_like(text.as_str()?, pattern.as_str()?).ok()
 }
 
-/// LIKE, for patterns whose only special character is `%`.
-fn like(text: &str, pattern: &str) -> Option<bool> {
-    if pattern.bytes().any(|byte| matches!(byte, b'_' | b'\\')) {
-        return None;
-    }
-    let mut parts = pattern.split('%');
-    let (Some(prefix), Some(suffix)) = (parts.next(), parts.next_back()) else { return Some(text == pattern) };
-    let middle = text.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
-    Some(middle.and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some())
+fn ilike(text: &Value, pattern: &Value) -> Option<bool> {
+    patterns::is_ilike(text.as_str()?, pattern.as_str()?, Locale::Libc).ok()
+}
+
+fn is_match(text: &Value, pattern: &Value, ignores_case: bool) -> Option<bool> {
+    patterns::is_match(text.as_str()?, pattern.as_str()?, Locale::Libc, ignores_case).ok()
 }

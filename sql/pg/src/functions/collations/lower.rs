@@ -13,8 +13,8 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{
-    ExprCollation, builtin_name, collation_to_type, error_expr, has_pattern, nondeterministic_collator, replace,
-    runtime, written_arguments,
+    ExprCollation, builtin_name, class_use, collation_to_type, error_expr, nondeterministic_collator, replace, runtime,
+    written_arguments,
 };
 use crate::{
     catalog::{self, Catalog, FunctionKind},
@@ -25,9 +25,10 @@ use crate::{
         operators::{Operator, Strategy},
         overrides,
     },
+    native::patterns,
     node::{Aggref, Expr, ExprKind, Func, FuncForm},
     oids::{OWN_FUNCTIONS, PLPGSQL, SQL, is_user_defined},
-    parse::{parsed::not_yet, regex_locale},
+    parse::parsed::not_yet,
 };
 
 /// `pg_proc.oid` of `byteacmp`.
@@ -242,7 +243,7 @@ impl CollatedOperation<'_> {
         let (purpose, kind) = match (operator, builtin_name(function)) {
             ("~~" | "!~~", _) | (_, "like" | "notlike") => ("LIKE", "LIKE"),
             ("~~*" | "!~~*", _) => ("ILIKE", "ILIKE"),
-            _ if regex_locale::takes_pattern(overrides::original_oid(function))
+            _ if patterns::takes_regex(overrides::original_oid(function))
                 || matches!(operator, "~" | "!~" | "~*" | "!~*") =>
             {
                 ("regular expression", "regular expressions")
@@ -303,16 +304,14 @@ impl CollatedOperation<'_> {
         let Some(collation) = self.inputs.collation().filter(|_| overrides::uses_collation(call.oid)) else {
             return Ok(());
         };
-        let case_collator = collation.collator.filter(|candidate| {
-            if overrides::changes_case(call) {
-                candidate.has_special_casing()
-            } else {
-                candidate.follows_unicode() && has_pattern(call, regex_locale::may_have_class)
-            }
-        });
-        let case_collator = match builtin_name(call.oid) {
-            "initcap" | "casefold" => case_collator.or(collation.simple_cases()?),
-            _ => case_collator,
+        let case_collator = if overrides::changes_case(call) {
+            let special = collation.collator.filter(|candidate| candidate.has_special_casing());
+            let is_by_provider = matches!(builtin_name(call.oid), "initcap" | "casefold");
+            if is_by_provider { special.or(collation.simple_cases()?) } else { special }
+        } else if class_use(call) == regexp::ClassUse::None {
+            None
+        } else {
+            collation.collator.filter(|candidate| candidate.follows_unicode()).or(collation.simple_cases()?)
         };
 
         let ascii = collation.is_ascii.then(|| Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));

@@ -12,6 +12,7 @@ pub(crate) mod runtime;
 mod substrings;
 pub(crate) mod values;
 
+use regexp::ClassUse;
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
@@ -20,9 +21,9 @@ use crate::{
     catalog::Catalog,
     collation::{C, Collator, KEY_FUNCTION, PREFIX_FUNCTION},
     functions::overrides,
+    native::patterns,
     node::{Expr, ExprKind, Func, Query},
     oids::{self, OWN_FUNCTIONS, is_user_defined},
-    parse::regex_locale,
 };
 
 use pass::CollationPass;
@@ -75,12 +76,25 @@ impl CharacterRules {
     /// Returns the rules that the last argument of a built-in function names, if [`apply_to_query`] has added it.
     fn from_argument(function: u32, last: Option<&Value>) -> Self {
         match last {
-            Some(Value::Oid(C)) if overrides::uses_collation(function) => CharacterRules::Ascii,
-            Some(id @ Value::Int8(_)) if overrides::uses_collation(function) => {
-                Collator::from_argument(id).map_or(CharacterRules::Unicode, CharacterRules::Of)
+            Some(last @ (Value::Oid(_) | Value::Int8(_))) if overrides::uses_collation(function) => {
+                Self::named_by(last)
             }
             _ => CharacterRules::Unicode,
         }
+    }
+
+    fn named_by(argument: &Value) -> Self {
+        match argument {
+            Value::Oid(C) => CharacterRules::Ascii,
+            Value::Int8(_) => Collator::from_argument(argument).map_or(CharacterRules::Unicode, CharacterRules::Of),
+            _ => CharacterRules::Unicode,
+        }
+    }
+
+    /// Like [`split_character_rules`], for a function that is known to use the collation.
+    pub(crate) fn split_off(arguments: &[Value]) -> (&[Value], Self) {
+        let rules = arguments.last().map_or(CharacterRules::Unicode, Self::named_by);
+        (&arguments[..arguments.len() - usize::from(rules != CharacterRules::Unicode)], rules)
     }
 }
 
@@ -95,15 +109,20 @@ pub(crate) fn is_ascii_neutral(call: &Func) -> bool {
     match CharacterRules::from_argument(call.oid, call.args.last().and_then(Expr::as_const)) {
         CharacterRules::Unicode => false,
         CharacterRules::Ascii => true,
-        CharacterRules::Of(_) if has_pattern(call, regex_locale::may_differ_in_ascii) => false,
+        CharacterRules::Of(_) if class_use(call) == ClassUse::Everywhere => false,
         CharacterRules::Of(collator) => !collator.is_turkic(),
     }
 }
 
-/// Returns true if a call matches a regular expression that passes `test`, or that is no constant.
-fn has_pattern(call: &Func, test: fn(&str) -> bool) -> bool {
-    regex_locale::takes_pattern(overrides::array_match_function(call).unwrap_or(overrides::original_oid(call.oid)))
-        && call.args.get(1).and_then(Expr::as_const).and_then(Value::as_str).is_none_or(test)
+/// Returns for which texts the result of a call may depend on the character classes of a regular expression.
+fn class_use(call: &Func) -> ClassUse {
+    let function = overrides::array_match_function(call).unwrap_or(overrides::original_oid(call.oid));
+    match written_arguments(call) {
+        _ if !patterns::takes_regex(function) => ClassUse::None,
+        // Only a constant without flags can be read here.
+        [_, pattern] => pattern.as_const().and_then(Value::as_str).map_or(ClassUse::Everywhere, regexp::class_use),
+        _ => ClassUse::Everywhere,
+    }
 }
 
 /// Returns the arguments of a call without the one that names a collation.
