@@ -126,6 +126,7 @@ impl Alphabet {
 }
 
 fn sample(program: &Program, code: u32, classes: Classes) -> Sample {
-    let bit = |(at, set): (usize, &u32)| ContextBits::from(program.sets[*set as usize].contains(code, classes)) << (at + 1);
+    let bit =
+        |(at, set): (usize, &u32)| ContextBits::from(program.sets[*set as usize].contains(code, classes)) << (at + 1);
     Sample { code, classes, context: program.context_sets.iter().enumerate().map(bit).sum() }
 }
