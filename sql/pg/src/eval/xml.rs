@@ -2,18 +2,19 @@
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::type_error;
-use rupg_types::{Array, Value, XmlStandalone};
+use rupg_types::{Array, Value, XmlStandalone, oid};
 
 use super::{
     check_domains,
     compiler::Compiler,
     node::{CompiledExpr, EvalScope, eval_all},
-    record_of,
+    record_of, value_bytes,
 };
 use crate::{
     Runtime,
-    functions::xpath::{self, indent::indent},
-    kernel,
+    functions::xpath::{self, indent::indent, is_document},
+    interrupt, kernel,
+    native::xml::{admit_check, escaped_bytes},
     parse::parsed::not_yet,
     tree::{self, Expr, XmlExpr, XmlOp, XmlTable},
 };
@@ -60,6 +61,11 @@ impl Compiler<'_> {
 /// Computes XMLELEMENT or XMLFOREST, which leave out NULL operands.
 fn build_elements(call: &XmlExpr, named: &[Value], contents: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
     let markup = |expr: &Expr, value: &Value, is_content: bool| {
+        interrupt::allocate(if expr.ty == oid::XML && is_content {
+            3 * value_bytes(value)
+        } else {
+            escaped_bytes(value)
+        })?;
         kernel::register_type(expr.ty);
         let (type_oid, value) = kernel::to_printable(expr.ty, value, runtime);
         rupg_func::xml_value(type_oid, &value, is_content, runtime)
@@ -69,6 +75,7 @@ fn build_elements(call: &XmlExpr, named: &[Value], contents: &[Value], runtime: 
     let named = named.map(|((name, expr), value)| Ok((name.as_str(), markup(expr, value, call.op == XmlOp::Forest)?)));
     let named = named.collect::<Result<Vec<_>>>()?;
     let Some(name) = call.name.as_deref() else {
+        interrupt::allocate(2 * named.iter().map(|(_, text)| text.len()).sum::<usize>())?;
         let elements = named.iter().flat_map(|(name, text)| ["<", name, ">", text, "</", name, ">"]);
         return Ok(if named.is_empty() { Value::Null } else { Value::Text(elements.collect()) });
     };
@@ -76,12 +83,16 @@ fn build_elements(call: &XmlExpr, named: &[Value], contents: &[Value], runtime: 
     let contents = call.args.iter().zip(contents).filter(|(_, value)| !value.is_null());
     let contents = contents.map(|(expr, value)| markup(expr, value, true)).collect::<Result<Vec<_>>>()?;
     let attributes = Vec::from_iter(named.iter().map(|(name, text)| (*name, text.as_str())));
+    // The values of attributes are escaped here, which makes up to six bytes of one.
+    let bytes =
+        6 * named.iter().map(|(_, text)| text.len()).sum::<usize>() + contents.iter().map(String::len).sum::<usize>();
+    interrupt::allocate(2 * bytes)?;
     Ok(Value::text(rupg_types::xml_element(name, &attributes, &contents)))
 }
 
 /// Computes a function whose operands are `xml` or `text`.
 fn apply_to_texts(call: &XmlExpr, operands: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
-    let is_document = |text: &str| rupg_types::xml_in(text.as_bytes(), true, &mut |_| {}).is_ok();
+    interrupt::allocate(3 * operands.iter().map(value_bytes).sum::<usize>())?;
     Ok(match (call.op, operands.first().and_then(Value::as_str)) {
         (XmlOp::Concat, _) if !operands.iter().all(Value::is_null) => {
             Value::text(rupg_types::xml_concat(&Vec::from_iter(operands.iter().filter_map(Value::as_str))))
@@ -92,20 +103,21 @@ fn apply_to_texts(call: &XmlExpr, operands: &[Value], runtime: &Runtime<'_>) -> 
             rupg_types::xml_pi(target, text, is_null).map_err(type_error)?.map_or(Value::Null, Value::text)
         }
         (_, None) => Value::Null,
-        (XmlOp::Document, Some(text)) => Value::Bool(is_document(text)),
+        (XmlOp::Document, Some(text)) => Value::Bool(is_document(text)?),
         (XmlOp::Root, Some(text)) => {
             let choice = operands.get(2).and_then(Value::as_i64).and_then(|at| STANDALONE.get(at as usize).copied());
             let version = operands.get(1).and_then(Value::as_str);
             Value::text(rupg_types::xml_root(text, version, choice.unwrap_or(XmlStandalone::Omitted)))
         }
         (XmlOp::Parse, Some(text)) => {
+            admit_check(text)?;
             let checked = rupg_types::xml_in(text.as_bytes(), call.document, &mut |message| {
                 runtime.host().notice(Error::new(SqlState::WARNING, message));
             });
             checked.map(|_| Value::text(text)).map_err(type_error)?
         }
         (_, Some(text)) if call.indent => Value::Text(indent(text, call.document)?),
-        (_, Some(text)) if call.document && !is_document(text) => {
+        (_, Some(text)) if call.document && !is_document(text)? => {
             return Err(Error::new(SqlState::NOT_AN_XML_DOCUMENT, "not an XML document"));
         }
         (_, Some(text)) => Value::text(text),
@@ -153,6 +165,7 @@ impl CompiledXmlTable {
 
         let mut rows = Vec::new();
         for cells in xpath::table::rows(&document, &namespaces, &row_path, &paths)? {
+            interrupt::allocate((2 + types.len()) * 2 * size_of::<Value>())?;
             let number = i32::try_from(rows.len() + 1).map_err(|_| not_yet("XMLTABLE with so many rows"))?;
             let values = cells.into_iter().enumerate().map(|(at, cell)| self.cell(at, cell, number, scope));
             rows.push(Some(record_of(types.clone(), values.collect::<Result<_>>()?)));
@@ -170,7 +183,11 @@ impl CompiledXmlTable {
                 check_domains(column.ty, &value, scope.runtime())?;
                 value
             }
-            (None, Some(default)) => default.value(scope)?,
+            (None, Some(default)) => {
+                let value = default.value(scope)?;
+                interrupt::allocate(value_bytes(&value))?;
+                value
+            }
             (None, None) => Value::Null,
         };
 

@@ -9,7 +9,7 @@ use std::fmt::Write;
 
 use pg::{
     Column, CursorMotion, Error, Kind, Result, Rows, Runtime, SqlState, StackGuard, Value, host::StatementHost,
-    parse_within_memory, parsed::not_yet, quoted, xml_name,
+    interrupt, parse_within_memory, parsed::not_yet, quoted, xml_name,
 };
 
 use super::frame::{CallFrame, command_name};
@@ -20,6 +20,9 @@ const VISIBLE_SCHEMA_CONDITION: &str = "n.nspname !~ '^pg_' AND n.nspname NOT IN
 /// The condition on the relations `c` that belong to a schema's document.
 const VISIBLE_TABLE_CONDITION: &str =
     "c.relkind IN ('r', 'm', 'v') AND pg_catalog.has_table_privilege(c.oid, 'SELECT')";
+
+/// The longest element for a NULL: each byte of a column's name may be escaped with seven.
+const MAX_NULL_BYTES: usize = 512;
 
 /// A table or a view.
 struct Relation {
@@ -116,6 +119,15 @@ pub(super) fn call_xml_mapping_function(runtime: &Runtime<'_>, name: &str, argum
 
     // A result with data has the XML Schema document embedded already.
     Ok(Value::Text(xsd.filter(|_| !has_data).unwrap_or(out)))
+}
+
+/// Makes sure that `bytes` more fit into the result. Fails with 53200 if the statement has no room for them.
+fn make_room(out: &mut String, bytes: usize) -> Result<()> {
+    if out.len() + bytes > out.capacity() {
+        interrupt::allocate(2 * (out.len() + bytes))?;
+        out.reserve(bytes);
+    }
+    Ok(())
 }
 
 fn element_name(name: &str) -> String {
@@ -266,10 +278,12 @@ impl XmlMapping<'_, '_> {
             for row in rows {
                 self.eval_context.host().interrupted()?;
                 runtime.activate();
+                make_room(out, self.target_namespace.len() + columns.len() * MAX_NULL_BYTES)?;
                 self.write_start_tag(row_name, row_nesting, out);
                 for ((column, name), value) in columns.iter().zip(&names).zip(row) {
                     if !value.is_null() {
                         let text = runtime.xml_content(column.oid, value)?;
+                        make_room(out, text.len() + 2 * name.len())?;
                         _ = writeln!(out, "  <{name}>{text}</{name}>");
                     } else if self.includes_nulls {
                         _ = writeln!(out, "  <{name} xsi:nil=\"true\"/>");

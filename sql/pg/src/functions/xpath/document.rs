@@ -1,11 +1,14 @@
 //! An XML document as a list of its nodes in document order. An element's attributes directly follow it.
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+};
 
 use roxmltree::{Document, Node, NodeType, ParsingOptions};
 use rupg_common::{Error, Result, SqlState};
 
-use crate::{functions::interrupt, parse::parsed::not_yet};
+use crate::{functions::interrupt, native, parse::parsed::not_yet};
 
 /// The type of a node (XPath 1.0, section 5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,11 +73,13 @@ impl CdataMaskedSource {
         let (prolog, mut rest) = document.split_at(root);
         let mut source = CdataMaskedSource { text: prolog.to_owned(), cdata_sections: BTreeMap::new() };
         while let Some(at) = rest.find(['<', '&']) {
+            interrupt::step(1 + at)?;
             source.text.push_str(&rest[..at]);
             rest = &rest[at..];
 
             let mut content = None::<String>;
             while let Some((section, after)) = rest.strip_prefix("<![CDATA[").and_then(|open| open.split_once("]]>")) {
+                interrupt::step(16)?;
                 content.get_or_insert_default().push_str(&section.replace("\r\n", "\n").replace('\r', "\n"));
                 rest = after;
             }
@@ -127,28 +132,70 @@ fn relative_uri_warning(source: &str, start: usize, uri: &str) -> Option<String>
     ))
 }
 
-/// Escapes a text. With `is_ascii`, all other characters become references too.
-pub(super) fn text_markup(text: &str, is_ascii: bool) -> String {
-    let escaped = rupg_types::escape_xml(text).replace("&#x0d;", "&#13;");
-    let ascii = |sign: char| if sign.is_ascii() { sign.to_string() } else { format!("&#x{:X};", u32::from(sign)) };
-    if is_ascii { String::from_iter(escaped.chars().map(ascii)) } else { escaped }
+/// Escapes a text as PostgreSQL does.
+pub(super) fn escape(text: &str) -> Result<String> {
+    // A character becomes up to six bytes.
+    interrupt::allocate(6 * text.len())?;
+    Ok(rupg_types::escape_xml(text))
 }
 
-fn attribute_markup(name: &str, value: &str, is_ascii: bool) -> String {
-    let value = text_markup(value, is_ascii).replace('"', "&quot;").replace('\n', "&#10;").replace('\t', "&#9;");
-    format!(" {name}=\"{value}\"")
+/// Appends a text as libxml2 escapes it. With `is_ascii`, all other characters become references too.
+pub(super) fn write_text(text: &str, is_ascii: bool, is_quoted: bool, out: &mut String) -> Result<()> {
+    for sign in text.chars() {
+        make_room(out, "&#x10FFFF;".len())?;
+        match sign {
+            '&' => out.push_str("&amp;"),
+            '<' => out.push_str("&lt;"),
+            '>' => out.push_str("&gt;"),
+            '\r' => out.push_str("&#13;"),
+            '"' if is_quoted => out.push_str("&quot;"),
+            '\n' if is_quoted => out.push_str("&#10;"),
+            '\t' if is_quoted => out.push_str("&#9;"),
+            _ if is_ascii && !sign.is_ascii() => _ = write!(out, "&#x{:X};", u32::from(sign)),
+            _ => out.push(sign),
+        }
+    }
+    Ok(())
+}
+
+/// Counts a step, and makes sure that `bytes` more fit into `out`.
+pub(super) fn make_room(out: &mut String, bytes: usize) -> Result<()> {
+    if out.len() + bytes > out.capacity() {
+        interrupt::allocate(2 * (out.len() + bytes))?;
+        out.reserve(bytes);
+    }
+    interrupt::step(1)
+}
+
+fn write_attribute(name: &str, value: &str, is_ascii: bool, out: &mut String) -> Result<()> {
+    make_room(out, name.len())?;
+    out.extend([" ", name, "=\""]);
+    write_text(value, is_ascii, true, out)?;
+    out.push('"');
+    Ok(())
+}
+
+/// Returns the prefixes and URIs that an element has, but its parent lacks. `tag` begins with its start tag.
+fn declared_namespaces(node: Node<'_, '_>, tag: &str) -> Result<Vec<(String, String)>> {
+    if !node.is_element() || !tag.split('<').nth(1).is_some_and(|tag| tag.contains("xmlns")) {
+        return Ok(Vec::new());
+    }
+
+    interrupt::step(16 * node.namespaces().len())?;
+    let inherited = node.parent().into_iter().flat_map(|parent| parent.namespaces());
+    let inherited = BTreeSet::from_iter(inherited.map(|namespace| (namespace.name(), namespace.uri())));
+    let declared = node.namespaces().filter(|namespace| !inherited.contains(&(namespace.name(), namespace.uri())));
+    Ok(declared.map(|namespace| (namespace.name().unwrap_or_default().into(), namespace.uri().into())).collect())
 }
 
 impl XmlDocument {
     /// The position of the root node.
     pub const ROOT: usize = 0;
-    /// An estimate of the bytes of memory that one byte of a document takes while it is parsed.
-    const MEMORY_FACTOR: usize = 32;
 
     /// Fails with 2200M unless `text` is a well-formed document. That check also limits the depth of its elements.
     pub fn parse(text: &str) -> Result<XmlDocument> {
         let invalid = || Error::new(SqlState::INVALID_XML_DOCUMENT, "could not parse XML document");
-        interrupt::check_allocation(text.len().saturating_mul(Self::MEMORY_FACTOR))?;
+        native::xml::admit_tree(text)?;
         rupg_types::xml_in(text.as_bytes(), true, &mut |_| {}).map_err(|_| invalid())?;
 
         let options = || ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
@@ -161,16 +208,21 @@ impl XmlDocument {
         let source = CdataMaskedSource::new(text, root)?;
         let document = Document::parse_with_options(&source.text, options()).map_err(malformed)?;
 
-        let mut tree =
-            XmlDocument { nodes: Vec::new(), warnings: Vec::new(), has_doctype: text[..root].contains("<!DOCTYPE") };
-        tree.push(document.root(), None, &source);
+        let count: usize = document.descendants().map(|node| 1 + node.attributes().len()).sum();
+        interrupt::allocate(count * size_of::<XmlNode>())?;
+        let mut tree = XmlDocument {
+            nodes: Vec::with_capacity(count),
+            warnings: Vec::new(),
+            has_doctype: text[..root].contains("<!DOCTYPE"),
+        };
+        tree.push(document.root(), None, &source)?;
         match tree.nodes.iter().flat_map(|item| &item.namespaces).find(|(_, uri)| !is_uri(uri)).cloned() {
             Some((_, uri)) => Err(invalid().with_detail(format!("The namespace '{uri}' is not a valid URI."))),
             None => Ok(tree),
         }
     }
 
-    fn push(&mut self, node: Node<'_, '_>, parent: Option<usize>, marked: &CdataMaskedSource) {
+    fn push(&mut self, node: Node<'_, '_>, parent: Option<usize>, marked: &CdataMaskedSource) -> Result<()> {
         let at = self.nodes.len();
         let text = node.text().unwrap_or_default();
         let source = marked.text.as_str();
@@ -189,16 +241,15 @@ impl XmlDocument {
             _ => (NodeKind::Root, "", ""),
         };
 
-        let is_new = |namespace: &&roxmltree::Namespace<'_>| {
-            node.parent().and_then(|parent| parent.lookup_namespace_uri(namespace.name())) != Some(namespace.uri())
-        };
-        let declared = node.namespaces().filter(is_new);
-        let namespaces: Vec<(String, String)> =
-            declared.map(|namespace| (namespace.name().unwrap_or_default().into(), namespace.uri().into())).collect();
-        let namespace = node.tag_name().namespace().unwrap_or_default().into();
+        let namespaces = declared_namespaces(node, source.get(node.range().start..).unwrap_or_default())?;
+        let namespace = node.tag_name().namespace().unwrap_or_default().to_owned();
+        interrupt::allocate(size_of::<XmlNode>() + namespace.len() + value.len())?;
         let relative =
             namespaces.iter().find(|(prefix, uri)| prefix.is_empty() && !uri.is_empty() && !uri.contains(':'));
-        self.warnings.extend(relative.and_then(|(_, uri)| relative_uri_warning(source, node.range().start, uri)));
+        if let Some((_, uri)) = relative {
+            interrupt::step(source.len())?;
+            self.warnings.extend(relative_uri_warning(source, node.range().start, uri));
+        }
 
         let name = name.to_owned();
         let value = value.to_owned();
@@ -207,6 +258,7 @@ impl XmlDocument {
         self.nodes.push(XmlNode { kind, parent, end: 0, name, namespace, value, is_cdata, is_blank, namespaces });
 
         for attribute in node.attributes() {
+            interrupt::allocate(size_of::<XmlNode>() + attribute.namespace().map_or(0, str::len))?;
             self.nodes.push(XmlNode {
                 kind: NodeKind::Attribute,
                 parent: Some(at),
@@ -221,9 +273,10 @@ impl XmlDocument {
         }
 
         for child in node.children() {
-            self.push(child, Some(at), marked);
+            self.push(child, Some(at), marked)?;
         }
         self.nodes[at].end = self.nodes.len();
+        Ok(())
     }
 
     /// Returns the attributes of a node, followed by its children.
@@ -232,16 +285,23 @@ impl XmlDocument {
         std::iter::successors(inside(node + 1), move |at| inside(self.nodes[*at].end))
     }
 
+    pub fn attributes(&self, node: usize) -> impl Iterator<Item = usize> {
+        self.members(node).take_while(|at| self.nodes[*at].kind == NodeKind::Attribute)
+    }
+
     /// Returns a node and its ancestors, nearest first.
     pub fn upwards(&self, node: usize) -> impl Iterator<Item = usize> {
         std::iter::successors(Some(node), |at| self.nodes[*at].parent)
     }
 
     /// Returns a node's string-value.
-    pub fn string(&self, node: usize) -> String {
+    pub fn string(&self, node: usize) -> Result<String> {
         let item = &self.nodes[node];
+        interrupt::step(item.end - node)?;
         let texts = self.nodes[node + 1..item.end].iter().filter(|inner| inner.kind == NodeKind::Text);
-        std::iter::once(item).chain(texts).map(|node| node.value.as_str()).collect()
+        let parts = Vec::from_iter(std::iter::once(item).chain(texts).map(|node| node.value.as_str()));
+        interrupt::allocate(parts.iter().map(|part| part.len()).sum())?;
+        Ok(parts.concat())
     }
 
     /// Returns a node as an `xml` value. An element also declares the namespaces that it takes from its ancestors.
@@ -250,41 +310,46 @@ impl XmlDocument {
             return Err(not_yet("the root of a document with a DTD as the result of XPath"));
         }
         if matches!(self.nodes[node].kind, NodeKind::Attribute | NodeKind::Text) && !self.nodes[node].is_cdata {
-            return Ok(rupg_types::escape_xml(&self.nodes[node].value));
-        }
-
-        let mut inherited = Vec::new();
-        for at in node..self.nodes[node].end {
-            let used = (self.nodes[at].name_parts().0, self.nodes[at].namespace.as_str());
-            let mut declared = self.upwards(at).take_while(|up| *up >= node).flat_map(|up| &self.nodes[up].namespaces);
-            if !used.1.is_empty()
-                && used.0 != "xml"
-                && !inherited.contains(&used)
-                && !declared.any(|namespace| namespace.0 == used.0)
-            {
-                inherited.push(used);
-            }
+            return escape(&self.nodes[node].value);
         }
 
         let mut out = String::new();
-        self.write(node, &inherited, &mut out);
-        interrupt::check_allocation(out.len())?;
+        self.write(node, &self.inherited_namespaces(node)?, &mut out)?;
         Ok(out)
     }
 
-    /// Returns the start tag of an element without its closing `>`. With `is_ascii`, the values of attributes have
+    /// Returns the prefixes and URIs that are used within a node, but declared outside of it.
+    fn inherited_namespaces(&self, node: usize) -> Result<Vec<(&str, &str)>> {
+        let mut inherited = Vec::new();
+        // For each prefix, the position up to which it needs no declaration.
+        let mut declared_until = BTreeMap::from([("xml", usize::MAX)]);
+        for (at, item) in (node..).zip(&self.nodes[node..self.nodes[node].end]) {
+            interrupt::step(4 * (1 + item.namespaces.len()))?;
+            for (prefix, _) in &item.namespaces {
+                let end = declared_until.entry(prefix).or_default();
+                *end = item.end.max(*end);
+            }
+
+            let prefix = item.name_parts().0;
+            if !item.namespace.is_empty() && declared_until.get(prefix).is_none_or(|end| *end <= at) {
+                declared_until.insert(prefix, usize::MAX);
+                inherited.push((prefix, item.namespace.as_str()));
+            }
+        }
+        Ok(inherited)
+    }
+
+    /// Appends the start tag of an element without its closing `>`. With `is_ascii`, the values of attributes have
     /// references in place of other characters.
-    pub fn open_tag(&self, node: usize, inherited: &[(&str, &str)], is_ascii: bool) -> String {
+    pub fn open_tag(&self, node: usize, inherited: &[(&str, &str)], is_ascii: bool, out: &mut String) -> Result<()> {
         let element = &self.nodes[node];
-        let mut tag = format!("<{}", element.name);
+        out.extend(["<", &element.name]);
         let declared = element.namespaces.iter().map(|(prefix, uri)| (prefix.as_str(), uri.as_str()));
         for (prefix, uri) in declared.chain(inherited.iter().copied()) {
-            tag.push_str(&attribute_markup(format!("xmlns:{prefix}").trim_end_matches(':'), uri, is_ascii));
+            write_attribute(format!("xmlns:{prefix}").trim_end_matches(':'), uri, is_ascii, out)?;
         }
-        for member in self.members(node).map(|at| &self.nodes[at]).filter(|member| member.kind == NodeKind::Attribute) {
-            tag.push_str(&attribute_markup(&member.name, &member.value, is_ascii));
-        }
-        tag
+        let mut attributes = self.attributes(node).map(|at| &self.nodes[at]);
+        attributes.try_for_each(|attribute| write_attribute(&attribute.name, &attribute.value, is_ascii, out))
     }
 
     /// Returns the children of a node.
@@ -293,33 +358,36 @@ impl XmlDocument {
     }
 
     /// Appends the markup of a node. An element also declares the prefixes and URIs in `inherited`.
-    pub fn write(&self, node: usize, inherited: &[(&str, &str)], out: &mut String) {
+    pub fn write(&self, node: usize, inherited: &[(&str, &str)], out: &mut String) -> Result<()> {
         let XmlNode { kind, name, value, is_cdata, .. } = &self.nodes[node];
+        make_room(out, 2 * name.len() + value.len() + "<![CDATA[]]>".len())?;
         match kind {
             NodeKind::Root => {
                 for child in self.members(node) {
-                    self.write(child, &[], out);
+                    self.write(child, &[], out)?;
                     out.push('\n');
                 }
             }
-            NodeKind::Attribute => out.push_str(&attribute_markup(name, value, true)),
+            NodeKind::Attribute => write_attribute(name, value, true, out)?,
             NodeKind::Text if *is_cdata => _ = write!(out, "<![CDATA[{}]]>", value.replace("]]>", "]]]]><![CDATA[>")),
-            NodeKind::Text => out.push_str(&text_markup(value, false)),
+            NodeKind::Text => write_text(value, false, false, out)?,
             NodeKind::Comment => _ = write!(out, "<!--{value}-->"),
             NodeKind::Instruction => _ = write!(out, "<?{name}{}{value}?>", if value.is_empty() { "" } else { " " }),
             NodeKind::Element => {
-                out.push_str(&self.open_tag(node, inherited, true));
+                self.open_tag(node, inherited, true, out)?;
                 let children = self.children(node);
                 if children.is_empty() {
-                    return out.push_str("/>");
+                    out.push_str("/>");
+                    return Ok(());
                 }
 
                 out.push('>');
                 for child in children {
-                    self.write(child, &[], out);
+                    self.write(child, &[], out)?;
                 }
                 _ = write!(out, "</{name}>");
             }
         }
+        Ok(())
     }
 }

@@ -1,10 +1,12 @@
 //! The evaluation of XPath's location paths and operators (XPath 1.0, sections 2 and 3).
 
+use std::collections::BTreeSet;
+
 use rupg_common::Result;
 
 use super::{
     document::{NodeKind, XmlDocument},
-    library::{XPathContext, XPathValue},
+    library::{XPathContext, XPathValue, copy},
     syntax::{Axis, Expr, Step},
 };
 use crate::functions::interrupt;
@@ -12,8 +14,9 @@ use crate::functions::interrupt;
 impl XPathContext<'_> {
     /// Evaluates an expression. Fails with 22000 for an operand of the wrong type or an unknown function.
     pub(super) fn evaluate(self, expr: &Expr) -> Result<XPathValue> {
+        interrupt::step(4)?;
         Ok(match expr {
-            Expr::Literal(text) => XPathValue::String(text.clone()),
+            Expr::Literal(text) => XPathValue::String(copy(text)?),
             Expr::Number(number) => XPathValue::Number(*number),
             Expr::Root => XPathValue::Nodes(vec![XmlDocument::ROOT]),
             Expr::ContextNode => XPathValue::Nodes(vec![self.node]),
@@ -42,15 +45,16 @@ impl XPathContext<'_> {
         }
 
         let right = self.evaluate(right)?;
-        let arithmetic =
-            |compute: fn(f64, f64) -> f64| XPathValue::Number(compute(left.number(self.tree), right.number(self.tree)));
+        let arithmetic = |compute: fn(f64, f64) -> f64| -> Result<XPathValue> {
+            Ok(XPathValue::Number(compute(left.number(self.tree)?, right.number(self.tree)?)))
+        };
         Ok(match operator {
-            "|" => XPathValue::Nodes(in_document_order([left.nodes()?, right.nodes()?].concat())),
-            "+" => arithmetic(|a, b| a + b),
-            "-" => arithmetic(|a, b| a - b),
-            "*" => arithmetic(|a, b| a * b),
-            "div" => arithmetic(|a, b| a / b),
-            "mod" => arithmetic(|a, b| a % b),
+            "|" => XPathValue::Nodes(in_document_order([left.nodes()?, right.nodes()?].concat())?),
+            "+" => arithmetic(|a, b| a + b)?,
+            "-" => arithmetic(|a, b| a - b)?,
+            "*" => arithmetic(|a, b| a * b)?,
+            "div" => arithmetic(|a, b| a / b)?,
+            "mod" => arithmetic(|a, b| a % b)?,
             _ => XPathValue::Boolean(self.compare(&left, operator, &right)?),
         })
     }
@@ -58,43 +62,54 @@ impl XPathContext<'_> {
     /// Compares two objects. A node-set passes if one of its nodes does, unless the other object is a boolean.
     fn compare(self, left: &XPathValue, operator: &str, right: &XPathValue) -> Result<bool> {
         let has_boolean = [left, right].iter().any(|operand| matches!(operand, XPathValue::Boolean(_)));
-        let scalars = |object: &XPathValue| match object {
-            XPathValue::Nodes(_) if has_boolean => vec![XPathValue::Boolean(object.boolean())],
-            XPathValue::Nodes(nodes) => nodes.iter().map(|node| XPathValue::String(self.tree.string(*node))).collect(),
-            other => vec![other.clone()],
-        };
-
-        let passes = |left: &XPathValue, right: &XPathValue| {
-            let a = left.number(self.tree);
-            let b = right.number(self.tree);
-            let is_equal = || match (left, right) {
-                _ if has_boolean => left.boolean() == right.boolean(),
-                (XPathValue::String(left), XPathValue::String(right)) => left == right,
-                _ => a == b,
-            };
-            match operator {
-                "=" => is_equal(),
-                "!=" => !is_equal(),
-                "<" => a < b,
-                "<=" => a <= b,
-                ">" => a > b,
-                _ => a >= b,
-            }
-        };
-
-        let rights = scalars(right);
-        for left in scalars(left) {
-            interrupt::check_allocation(0)?;
-            if rights.iter().any(|right| passes(&left, right)) {
-                return Ok(true);
-            }
+        let has_number = [left, right].iter().any(|operand| matches!(operand, XPathValue::Number(_)));
+        if matches!(operator, "=" | "!=") && has_boolean {
+            return Ok((left.boolean() == right.boolean()) == (operator == "="));
         }
-        Ok(false)
+        if matches!(operator, "=" | "!=") && !has_number {
+            let [lefts, rights] = [self.strings(left)?, self.strings(right)?];
+            let has_unequal = !lefts.is_empty() && !rights.is_empty() && (lefts.len() > 1 || lefts != rights);
+            return Ok(if operator == "=" { !lefts.is_disjoint(&rights) } else { has_unequal });
+        }
+
+        let numbers = |object: &XPathValue| match object {
+            XPathValue::Nodes(_) if has_boolean => Ok(vec![f64::from(object.boolean())]),
+            XPathValue::Nodes(nodes) => {
+                nodes.iter().map(|node| XPathValue::Nodes(vec![*node]).number(self.tree)).collect()
+            }
+            other => other.number(self.tree).map(|number| vec![number]),
+        };
+        let [lefts, rights] = [numbers(left)?, numbers(right)?];
+
+        // In a test for equality, one side is a single number here. Otherwise the extremes decide, and NaN never does.
+        let any_pair = |holds: fn(&f64, &f64) -> bool| lefts.iter().any(|a| rights.iter().any(|b| holds(a, b)));
+        let least = |numbers: &[f64]| numbers.iter().copied().fold(f64::NAN, f64::min);
+        let greatest = |numbers: &[f64]| numbers.iter().copied().fold(f64::NAN, f64::max);
+        Ok(match operator {
+            "=" => any_pair(f64::eq),
+            "!=" => any_pair(f64::ne),
+            "<" => least(&lefts) < greatest(&rights),
+            "<=" => least(&lefts) <= greatest(&rights),
+            ">" => greatest(&lefts) > least(&rights),
+            _ => greatest(&lefts) >= least(&rights),
+        })
+    }
+
+    /// Returns the distinct string-values of a node-set, or else the object as a string.
+    fn strings(self, object: &XPathValue) -> Result<BTreeSet<String>> {
+        let XPathValue::Nodes(nodes) = object else { return Ok(BTreeSet::from([object.string(self.tree)?])) };
+        let mut strings = BTreeSet::new();
+        for node in nodes {
+            interrupt::step(16)?;
+            strings.insert(self.tree.string(*node)?);
+        }
+        Ok(strings)
     }
 
     /// Keeps the nodes that pass each predicate in turn. Positions count in the order of `nodes`.
     fn filter(self, mut nodes: Vec<usize>, predicates: &[Expr]) -> Result<Vec<usize>> {
         for predicate in predicates {
+            interrupt::step(1)?;
             let size = nodes.len();
             for (position, node) in (1..).zip(std::mem::take(&mut nodes)) {
                 let passes = match (XPathContext { node, position, size, ..self }).evaluate(predicate)? {
@@ -117,51 +132,76 @@ impl XPathContext<'_> {
                 && test.local_name.as_ref().is_none_or(|name| name == item.name_parts().1)
         };
 
+        // With a predicate such as `[1]`, the rest of an axis is not needed.
+        let needed = match predicates.first() {
+            Some(Expr::Filter(inner, others)) if let (Expr::Number(position), []) = (&**inner, &others[..]) => {
+                *position as usize
+            }
+            _ => usize::MAX,
+        };
+
         let mut selected = Vec::new();
+        interrupt::step(1)?;
         for node in from {
-            interrupt::check_allocation(0)?;
-            selected.extend(
-                self.filter(axis_nodes(self.tree, *axis, *node).into_iter().filter(passes).collect(), predicates)?,
-            );
+            let mut candidates = Vec::new();
+            interrupt::step(4)?;
+            for at in axis_nodes(self.tree, *axis, *node) {
+                interrupt::step(2)?;
+                if candidates.len() == needed {
+                    break;
+                }
+                let is_on_axis =
+                    at == *node || (self.tree.nodes[at].kind == NodeKind::Attribute) == (*axis == Axis::Attribute);
+                if is_on_axis && passes(&at) {
+                    candidates.push(at);
+                }
+            }
+
+            selected.extend(self.filter(candidates, predicates)?);
             // Axes overlap, so remove the duplicates before they outgrow the document.
             if selected.len() > 2 * self.tree.nodes.len() {
-                selected = in_document_order(selected);
+                selected = in_document_order(selected)?;
             }
         }
-        Ok(in_document_order(selected))
+        in_document_order(selected)
     }
 }
 
-fn in_document_order(mut nodes: Vec<usize>) -> Vec<usize> {
-    nodes.sort_unstable();
+fn in_document_order(mut nodes: Vec<usize>) -> Result<Vec<usize>> {
+    interrupt::step(nodes.len())?;
+    // The stable sort merges runs that are in order, and a list of nodes has few.
+    nodes.sort();
     nodes.dedup();
-    nodes
+    Ok(nodes)
 }
 
-/// Returns the nodes on an axis, nearest to `node` first.
-fn axis_nodes(tree: &XmlDocument, axis: Axis, node: usize) -> Vec<usize> {
-    let is_content = |at: &usize| tree.nodes[*at].kind != NodeKind::Attribute;
+/// Returns the nodes on an axis, nearest to `node` first. The attributes of the elements among them may be included.
+fn axis_nodes(tree: &XmlDocument, axis: Axis, node: usize) -> Box<dyn Iterator<Item = usize> + '_> {
     let parent = tree.nodes[node].parent;
     let end = tree.nodes[node].end;
-    let siblings =
-        || parent.filter(|_| is_content(&node)).into_iter().flat_map(|up| tree.members(up)).filter(is_content);
+    let siblings_end = parent.map_or(0, |up| tree.nodes[up].end);
+    let next_sibling = move |at: &usize| Some(tree.nodes[*at].end).filter(|next| *next < siblings_end);
+    // The node before a child is its parent, or else the previous sibling or one of its descendants.
+    let previous_sibling = move |at: &usize| {
+        let mut below_parent = tree.upwards(at.checked_sub(1)?).take_while(|up| Some(*up) != parent);
+        below_parent
+            .find(|up| tree.nodes[*up].parent == parent)
+            .filter(|up| tree.nodes[*up].kind != NodeKind::Attribute)
+    };
 
     match axis {
-        Axis::Itself => vec![node],
-        Axis::Parent => parent.into_iter().collect(),
-        Axis::Ancestor => tree.upwards(node).skip(1).collect(),
-        Axis::AncestorOrSelf => tree.upwards(node).collect(),
-        Axis::Attribute => tree.members(node).take_while(|at| !is_content(at)).collect(),
-        Axis::Child => tree.members(node).filter(is_content).collect(),
-        Axis::Descendant => (node + 1..end).filter(is_content).collect(),
-        Axis::DescendantOrSelf => (node..end).filter(|at| *at == node || is_content(at)).collect(),
-        Axis::Following => (end..tree.nodes.len()).filter(is_content).collect(),
-        Axis::Preceding => (0..node).rev().filter(|at| is_content(at) && tree.nodes[*at].end <= node).collect(),
-        Axis::FollowingSibling => siblings().filter(|at| *at > node).collect(),
-        Axis::PrecedingSibling => {
-            let mut earlier = Vec::from_iter(siblings().take_while(|at| *at < node));
-            earlier.reverse();
-            earlier
-        }
+        Axis::Itself => Box::new(node..=node),
+        Axis::Parent => Box::new(parent.into_iter()),
+        Axis::Ancestor => Box::new(tree.upwards(node).skip(1)),
+        Axis::AncestorOrSelf => Box::new(tree.upwards(node)),
+        Axis::Attribute => Box::new(tree.attributes(node)),
+        Axis::Child => Box::new(tree.members(node)),
+        Axis::Descendant => Box::new(node + 1..end),
+        Axis::DescendantOrSelf => Box::new(node..end),
+        Axis::Following => Box::new(end..tree.nodes.len()),
+        Axis::Preceding => Box::new((0..node).rev().filter(move |at| tree.nodes[*at].end <= node)),
+        _ if tree.nodes[node].kind == NodeKind::Attribute => Box::new(std::iter::empty()),
+        Axis::FollowingSibling => Box::new(std::iter::successors(next_sibling(&node), next_sibling)),
+        Axis::PrecedingSibling => Box::new(std::iter::successors(previous_sibling(&node), previous_sibling)),
     }
 }

@@ -5,7 +5,7 @@
 
 use rupg_common::{Error, Result, SqlState};
 
-use super::document::{NodeKind, XmlDocument, text_markup};
+use super::document::{NodeKind, XmlDocument, make_room, write_text};
 use crate::parse::parsed::not_yet;
 
 /// The depth from which on the indentation stops growing.
@@ -47,24 +47,25 @@ impl IndentWriter<'_> {
     }
 
     /// Writes a node. `depth` is `None` within mixed content. `keeps_space` is the inherited `xml:space`.
-    fn write(&mut self, at: usize, depth: Option<usize>, keeps_space: bool) {
+    fn write(&mut self, at: usize, depth: Option<usize>, keeps_space: bool) -> Result<()> {
         let tree = self.tree;
         let node = &tree.nodes[at];
+        make_room(&mut self.out, 2 * (node.name.len() + 2 * MAX_DEPTH))?;
         if node.kind == NodeKind::Text && !node.is_cdata {
-            return self.out.push_str(&text_markup(&node.value, self.is_ascii));
+            return write_text(&node.value, self.is_ascii, false, &mut self.out);
         }
         if node.kind != NodeKind::Element {
             return tree.write(at, &[], &mut self.out);
         }
 
-        let mut members = tree.members(at).map(|member| &tree.nodes[member]);
-        let space = members.find(|member| member.kind == NodeKind::Attribute && member.name == "xml:space");
+        let space = tree.attributes(at).map(|at| &tree.nodes[at]).find(|attribute| attribute.name == "xml:space");
         let keeps_space = space.map_or(keeps_space, |space| space.value == "preserve");
         let children = self.significant_children(at, keeps_space);
 
-        self.out.push_str(&tree.open_tag(at, &[], self.is_ascii));
+        tree.open_tag(at, &[], self.is_ascii, &mut self.out)?;
         if children.is_empty() {
-            return self.out.push_str("/>");
+            self.out.push_str("/>");
+            return Ok(());
         }
 
         self.out.push('>');
@@ -72,23 +73,24 @@ impl IndentWriter<'_> {
         let inner_depth = depth.map(|depth| depth + 1);
         for child in children {
             self.break_line(inner_depth);
-            self.write(child, inner_depth, keeps_space);
+            self.write(child, inner_depth, keeps_space)?;
         }
 
         self.break_line(depth);
         self.out.extend(["</", node.name.as_str(), ">"]);
+        Ok(())
     }
 
     /// Writes the nodes of the top level. Each one but a text begins a line.
-    fn write_all(mut self, nodes: &[usize]) -> String {
+    fn write_all(mut self, nodes: &[usize]) -> Result<String> {
         for (place, at) in nodes.iter().copied().enumerate() {
             let node = &self.tree.nodes[at];
             if place > 0 && (node.kind != NodeKind::Text || node.is_cdata) {
                 self.out.push('\n');
             }
-            self.write(at, Some(0), false);
+            self.write(at, Some(0), false)?;
         }
-        self.out
+        Ok(self.out)
     }
 }
 
@@ -113,13 +115,13 @@ fn indent_content(content: &str) -> Result<String> {
     // White space at the very end separates no markup.
     let last = tree.children(WRAPPER).pop().filter(|last| nodes.last() != Some(last));
     nodes.extend(last);
-    Ok(writer.write_all(&nodes))
+    writer.write_all(&nodes)
 }
 
 /// Returns the indented text of an `xml` value. Fails with 2200L if `is_document` is set and the value is none, and
 /// with 0A000 for a document type declaration that has more than a name or follows a comment.
 pub(crate) fn indent(text: &str, is_document: bool) -> Result<String> {
-    if is_document && rupg_types::xml_in(text.as_bytes(), true, &mut |_| {}).is_err() {
+    if is_document && !super::is_document(text)? {
         return Err(Error::new(SqlState::NOT_AN_XML_DOCUMENT, "not an XML document"));
     }
 
@@ -141,6 +143,6 @@ pub(crate) fn indent(text: &str, is_document: bool) -> Result<String> {
 
     let mut out = declaration.map(declaration_line).unwrap_or_default();
     out.extend(doctype.map(|name| format!("<!DOCTYPE {name}>\n")));
-    let lines = IndentWriter { tree: &tree, is_ascii: false, out }.write_all(&tree.children(XmlDocument::ROOT));
+    let lines = IndentWriter { tree: &tree, is_ascii: false, out }.write_all(&tree.children(XmlDocument::ROOT))?;
     Ok(if is_document { lines } else { lines + "\n" })
 }

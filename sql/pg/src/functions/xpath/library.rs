@@ -1,12 +1,14 @@
 //! XPath's four types of objects, their conversions, and the core function library (XPath 1.0, section 4).
 
+use std::collections::BTreeMap;
+
 use rupg_common::Result;
 
 use super::{
-    document::{NodeKind, XmlDocument, XmlNode},
+    document::{XmlDocument, XmlNode},
     syntax::invalid_path_error,
 };
-use crate::parse::parsed::not_yet;
+use crate::{interrupt, parse::parsed::not_yet};
 
 const WHITE_SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 
@@ -49,33 +51,76 @@ impl XPathValue {
         }
     }
 
-    pub fn number(&self, tree: &XmlDocument) -> f64 {
+    pub fn number(&self, tree: &XmlDocument) -> Result<f64> {
         match self {
-            XPathValue::Boolean(truth) => u8::from(*truth).into(),
-            XPathValue::Number(number) => *number,
+            XPathValue::Boolean(truth) => Ok(u8::from(*truth).into()),
+            XPathValue::Number(number) => Ok(*number),
             XPathValue::String(text) => parse_number(text),
-            XPathValue::Nodes(_) => parse_number(&self.string(tree)),
+            XPathValue::Nodes(_) => parse_number(&self.string(tree)?),
         }
     }
 
-    pub fn string(&self, tree: &XmlDocument) -> String {
-        match self {
-            XPathValue::Nodes(nodes) => nodes.first().map(|node| tree.string(*node)).unwrap_or_default(),
+    pub fn string(&self, tree: &XmlDocument) -> Result<String> {
+        Ok(match self {
+            XPathValue::Nodes(nodes) => nodes.first().map(|node| tree.string(*node)).transpose()?.unwrap_or_default(),
             XPathValue::Boolean(truth) => truth.to_string(),
             XPathValue::Number(number) if number.is_infinite() => number.to_string().replace("inf", "Infinity"),
             // libxml2, which PostgreSQL uses, prints 15 significant digits. The sum drops the sign of -0.
             XPathValue::Number(number) => (format!("{number:.14e}").parse().unwrap_or(*number) + 0.0).to_string(),
-            XPathValue::String(text) => text.clone(),
-        }
+            XPathValue::String(text) => copy(text)?,
+        })
     }
 }
 
+/// Copies a text, if the statement has room for it.
+pub(super) fn copy(text: &str) -> Result<String> {
+    interrupt::allocate(text.len()).map(|()| text.to_owned())
+}
+
+/// Replaces each character of `from` with the one at its place in `to`, or drops it if there is none.
+fn translate(text: &str, from: &str, to: &str) -> Result<String> {
+    let mut replacements = BTreeMap::new();
+    for (old, new) in from.chars().zip(to.chars().map(Some).chain(std::iter::repeat(None))) {
+        interrupt::step(4)?;
+        replacements.entry(old).or_insert(new);
+    }
+
+    interrupt::allocate(text.len() * if to.is_ascii() { 1 } else { size_of::<char>() })?;
+    let mut translated = String::with_capacity(text.len());
+    for letter in text.chars() {
+        interrupt::step(4)?;
+        translated.extend(replacements.get(&letter).copied().unwrap_or(Some(letter)));
+    }
+    Ok(translated)
+}
+
+fn normalize_space(text: &str) -> Result<String> {
+    interrupt::allocate(text.len())?;
+    let mut normalized = String::with_capacity(text.len());
+    for word in text.split(WHITE_SPACE) {
+        interrupt::step(1 + word.len())?;
+        normalized.extend([if normalized.is_empty() || word.is_empty() { "" } else { " " }, word]);
+    }
+    Ok(normalized)
+}
+
+/// Returns the characters from the position `start` up to, but excluding, `end`. The first has the position 1.
+fn substring(text: &str, start: f64, end: f64) -> Result<String> {
+    let mut part = String::new();
+    for (at, letter) in (1_u32..).zip(text.chars()).take_while(|(at, _)| f64::from(*at) < end) {
+        interrupt::step(1)?;
+        part.extend(Some(letter).filter(|_| f64::from(at) >= start));
+    }
+    Ok(part)
+}
+
 /// Reads a decimal number, with an exponent as in libxml2. Any other text is NaN.
-fn parse_number(text: &str) -> f64 {
+fn parse_number(text: &str) -> Result<f64> {
+    interrupt::step(text.len())?;
     let text = text.trim_matches(WHITE_SPACE);
     let is_decimal =
         text.strip_prefix('-').unwrap_or(text).starts_with(|first: char| first.is_ascii_digit() || first == '.');
-    text.parse().ok().filter(|_| is_decimal).unwrap_or(f64::NAN)
+    Ok(text.parse().ok().filter(|_| is_decimal).unwrap_or(f64::NAN))
 }
 
 /// Rounds halves upwards.
@@ -93,9 +138,7 @@ impl XPathContext<'_> {
         let text = |at: usize| arguments[at].string(tree);
         let number = |at: usize| arguments[at].number(tree);
         let name_part = |part: fn(&XmlNode) -> &str| {
-            subject
-                .nodes()
-                .map(|nodes| XPathValue::String(nodes.first().map_or("", |at| part(&tree.nodes[*at])).to_owned()))
+            copy(subject.nodes()?.first().map_or("", |at| part(&tree.nodes[*at]))).map(XPathValue::String)
         };
 
         Ok(match (name, arguments.len()) {
@@ -106,47 +149,40 @@ impl XPathContext<'_> {
             ("local-name", 0 | 1) => name_part(|item| item.name_parts().1)?,
             ("namespace-uri", 0 | 1) => name_part(|item| &item.namespace)?,
             ("name", 0 | 1) => name_part(|item| &item.name)?,
-            ("string", 0 | 1) => XPathValue::String(subject.string(tree)),
-            ("concat", 2..) => XPathValue::String((0..arguments.len()).map(text).collect()),
-            ("starts-with", 2) => XPathValue::Boolean(text(0).starts_with(&text(1))),
-            ("contains", 2) => XPathValue::Boolean(text(0).contains(&text(1))),
+            ("string", 0 | 1) => XPathValue::String(subject.string(tree)?),
+            ("concat", 2..) => {
+                let parts = (0..arguments.len()).map(text).collect::<Result<Vec<_>>>()?;
+                interrupt::allocate(parts.iter().map(String::len).sum())?;
+                XPathValue::String(parts.concat())
+            }
+            ("starts-with", 2) => XPathValue::Boolean(text(0)?.starts_with(&text(1)?)),
+            ("contains", 2) => XPathValue::Boolean(text(0)?.contains(&text(1)?)),
             ("substring-before", 2) => {
-                XPathValue::String(text(0).split_once(&text(1)).map_or("", |parts| parts.0).into())
+                XPathValue::String(text(0)?.split_once(&text(1)?).map_or("", |parts| parts.0).into())
             }
             ("substring-after", 2) => {
-                XPathValue::String(text(0).split_once(&text(1)).map_or("", |parts| parts.1).into())
+                XPathValue::String(text(0)?.split_once(&text(1)?).map_or("", |parts| parts.1).into())
             }
             ("substring", 2 | 3) => {
-                let whole = text(0);
-                let start = round(number(1));
-                let end = if arguments.len() == 3 { start + round(number(2)) } else { f64::INFINITY };
-                let characters = (1u32..).zip(whole.chars()).filter(|(at, _)| (start..end).contains(&f64::from(*at)));
-                XPathValue::String(characters.map(|(_, letter)| letter).collect())
+                let start = round(number(1)?);
+                let end = if arguments.len() == 3 { start + round(number(2)?) } else { f64::INFINITY };
+                XPathValue::String(substring(&text(0)?, start, end)?)
             }
-            ("string-length", 0 | 1) => XPathValue::Number(subject.string(tree).chars().count() as f64),
-            ("normalize-space", 0 | 1) => {
-                let whole = subject.string(tree);
-                XPathValue::String(Vec::from_iter(whole.split(WHITE_SPACE).filter(|word| !word.is_empty())).join(" "))
-            }
-            ("translate", 3) => {
-                let from = text(1);
-                let to = text(2);
-                let map = |letter| {
-                    from.chars().position(|character| character == letter).map_or(Some(letter), |at| to.chars().nth(at))
-                };
-                XPathValue::String(text(0).chars().filter_map(map).collect())
-            }
+            ("string-length", 0 | 1) => XPathValue::Number(subject.string(tree)?.chars().count() as f64),
+            ("normalize-space", 0 | 1) => XPathValue::String(normalize_space(&subject.string(tree)?)?),
+            ("translate", 3) => XPathValue::String(translate(&text(0)?, &text(1)?, &text(2)?)?),
             ("boolean", 1) => XPathValue::Boolean(subject.boolean()),
             ("not", 1) => XPathValue::Boolean(!subject.boolean()),
             ("true" | "false", 0) => XPathValue::Boolean(name == "true"),
-            ("lang", 1) => XPathValue::Boolean(self.has_language(&text(0))),
-            ("number", 0 | 1) => XPathValue::Number(subject.number(tree)),
+            ("lang", 1) => XPathValue::Boolean(self.has_language(&text(0)?)?),
+            ("number", 0 | 1) => XPathValue::Number(subject.number(tree)?),
             ("sum", 1) => {
-                XPathValue::Number(subject.nodes()?.iter().fold(0.0, |sum, at| sum + parse_number(&tree.string(*at))))
+                let add = |sum: f64, at: &usize| parse_number(&tree.string(*at)?).map(|term| sum + term);
+                XPathValue::Number(subject.nodes()?.iter().try_fold(0.0, add)?)
             }
-            ("floor", 1) => XPathValue::Number(number(0).floor()),
-            ("ceiling", 1) => XPathValue::Number(number(0).ceil()),
-            ("round", 1) => XPathValue::Number(round(number(0))),
+            ("floor", 1) => XPathValue::Number(number(0)?.floor()),
+            ("ceiling", 1) => XPathValue::Number(number(0)?.ceil()),
+            ("round", 1) => XPathValue::Number(round(number(0)?)),
             (_, count) => {
                 return Err(invalid_path_error(format!("There is no function {name} with {count} arguments.")));
             }
@@ -154,11 +190,15 @@ impl XPathContext<'_> {
     }
 
     /// Returns whether the nearest `xml:lang` is this language or a variant of it.
-    fn has_language(self, language: &str) -> bool {
-        let members = self.tree.upwards(self.node).flat_map(|up| self.tree.members(up));
-        let mut items = members.map(|at| &self.tree.nodes[at]);
-        let nearest = items.find(|item| item.kind == NodeKind::Attribute && item.name == "xml:lang");
-        nearest
-            .is_some_and(|item| format!("{}-", item.value.to_lowercase()).starts_with(&(language.to_lowercase() + "-")))
+    fn has_language(self, language: &str) -> Result<bool> {
+        for at in self.tree.upwards(self.node).flat_map(|up| self.tree.attributes(up)) {
+            let attribute = &self.tree.nodes[at];
+            interrupt::step(1)?;
+            if attribute.name == "xml:lang" {
+                interrupt::step(attribute.value.len())?;
+                return Ok(format!("{}-", attribute.value.to_lowercase()).starts_with(&(language.to_lowercase() + "-")));
+            }
+        }
+        interrupt::step(self.tree.upwards(self.node).count()).map(|()| false)
     }
 }

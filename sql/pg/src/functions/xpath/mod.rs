@@ -15,10 +15,18 @@ pub(crate) mod table;
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
-use rupg_types::{Array, Value, escape_xml};
+use rupg_types::{Array, Value};
 
-use document::XmlDocument;
+use document::{XmlDocument, escape};
 use library::{XPathContext, XPathValue};
+
+use crate::{interrupt, native};
+
+/// Returns whether a text is a well-formed document. Fails if that is too costly to find out.
+pub(crate) fn is_document(text: &str) -> Result<bool> {
+    native::xml::admit_check(text)?;
+    Ok(rupg_types::xml_in(text.as_bytes(), true, &mut |_| {}).is_ok())
+}
 
 /// Implements `xpath(path, xml [, namespaces])`, which returns `xml[]`.
 pub(crate) fn xpath(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -30,8 +38,9 @@ pub(crate) fn xpath(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             rupg_types::float8_out(number, 1, &mut digits);
             vec![String::from_utf8_lossy(&digits).into_owned()]
         }
-        other => vec![escape_xml(&other.string(&tree))],
+        other => vec![escape(&other.string(&tree)?)?],
     };
+    interrupt::allocate(texts.len() * size_of::<Value>())?;
     Ok(Value::Array(Box::new(Array::one(texts.into_iter().map(|text| Some(Value::Text(text))).collect()))))
 }
 

@@ -3,11 +3,13 @@
 use rupg_common::{Error, Result, SqlState};
 
 use super::document::NodeKind;
-use crate::parse::parsed::not_yet;
+use crate::{interrupt, parse::parsed::not_yet};
 
 /// The greatest nesting of parentheses, predicates and calls. It bounds the recursion of parsing and of evaluation.
 /// libxml2 has the same limit.
 const MAX_DEPTH: usize = 500;
+/// The memory that a byte of an expression may take: two bytes make a step, in a list that starts with room for four.
+const MEMORY_FACTOR: usize = 3 * size_of::<Step>();
 const XML_NAMESPACE: &str = "http://www.w3.org/XML/1998/namespace";
 
 /// The binary operators by ascending precedence. An operator stands before any other that is its prefix.
@@ -69,6 +71,7 @@ pub(super) fn invalid_path_error(detail: impl Into<String>) -> Error {
 /// Parses an expression. `namespaces` has the URI of each prefix. Fails with 22000 for a malformed expression, and with
 /// 54001 for one that nests too deeply.
 pub(super) fn parse(text: &str, namespaces: &[(&str, &str)]) -> Result<Expr> {
+    interrupt::allocate(text.len() * MEMORY_FACTOR)?;
     let mut parser = Parser { rest: text.trim_start(), namespaces, depth: 0 };
     let expr = parser.expression()?;
     if parser.rest.is_empty() { Ok(expr) } else { Err(parser.syntax_error()) }
@@ -158,6 +161,7 @@ impl<'a> Parser<'a> {
     }
 
     fn path(&mut self) -> Result<Expr> {
+        interrupt::step(16)?;
         let (start, mut steps) = match self.primary()? {
             Some(primary) => (Expr::Filter(Box::new(primary), self.predicates()?), Vec::new()),
             None if self.rest.starts_with('/') => {
@@ -226,6 +230,7 @@ impl<'a> Parser<'a> {
     }
 
     fn step(&mut self) -> Result<Step> {
+        interrupt::step(16)?;
         if self.eat("..") {
             return Ok(any_node_step(Axis::Parent));
         }
@@ -288,6 +293,8 @@ impl<'a> Parser<'a> {
                 .find(|(candidate, _)| *candidate == prefix);
             let (_, uri) = binding
                 .ok_or_else(|| invalid_path_error(format!("The namespace prefix \"{prefix}\" is undefined.")))?;
+            interrupt::step(self.namespaces.len())?;
+            interrupt::allocate(uri.len())?;
             namespace = Some((*uri).to_owned());
             self.take(prefix.len());
             self.expect(":")?;

@@ -4,10 +4,11 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::oid;
 
 use super::{
-    document::XmlDocument,
+    document::{XmlDocument, escape},
     library::{XPathContext, XPathValue},
     syntax,
 };
+use crate::interrupt;
 
 /// Returns the texts of the columns for each node that the row path selects. `namespaces` has prefixes with their URIs,
 /// and `columns` has the path and the base type of each column.
@@ -29,6 +30,7 @@ pub(crate) fn rows(
     let focus = |node| XPathContext { tree: &tree, node, position: 1, size: 1 };
     let XPathValue::Nodes(nodes) = focus(XmlDocument::ROOT).evaluate(&row_path)? else { return Ok(Vec::new()) };
     let row = |node: usize| {
+        interrupt::allocate((2 + paths.len()) * size_of::<String>())?;
         let cell = |(path, (_, ty)): (_, &(&str, u32))| column_text(&tree, focus(node).evaluate(path)?, *ty);
         paths.iter().zip(columns).map(cell).collect()
     };
@@ -40,7 +42,11 @@ fn column_text(tree: &XmlDocument, result: XPathValue, ty: u32) -> Result<Option
     let is_xml = ty == oid::XML;
     Ok(Some(match result {
         XPathValue::Nodes(nodes) if nodes.is_empty() => return Ok(None),
-        XPathValue::Nodes(nodes) if is_xml => nodes.into_iter().map(|node| tree.markup(node)).collect::<Result<_>>()?,
+        XPathValue::Nodes(nodes) if is_xml => {
+            let parts = nodes.into_iter().map(|node| tree.markup(node)).collect::<Result<Vec<_>>>()?;
+            interrupt::allocate(parts.iter().map(String::len).sum())?;
+            parts.concat()
+        }
         XPathValue::Nodes(nodes) if nodes.len() > 1 => {
             let message = "more than one value returned by column XPath expression";
             return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
@@ -48,7 +54,7 @@ fn column_text(tree: &XmlDocument, result: XPathValue, ty: u32) -> Result<Option
         XPathValue::Boolean(truth) if crate::catalog::type_of(ty).is_some_and(|row| row.category == b'N') => {
             u8::from(truth).to_string()
         }
-        other if is_xml => rupg_types::escape_xml(&other.string(tree)),
-        other => other.string(tree),
+        other if is_xml => escape(&other.string(tree)?)?,
+        other => other.string(tree)?,
     }))
 }
