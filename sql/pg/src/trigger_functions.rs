@@ -4,7 +4,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Value, oid};
 
 pub use crate::functions::trigger_call::{SystemColumns, TriggerCall};
-use crate::{Runtime, functions::text_search, parse::parsed::not_yet};
+use crate::{Runtime, compat::kernels::call_builtin, interrupt, parse::parsed::not_yet};
 
 /// The `pg_proc.oid` of built-in trigger functions, and of functions that they call.
 const SUPPRESS_REDUNDANT_UPDATES: u32 = 1291;
@@ -61,6 +61,7 @@ fn update_tsvector(session: &Runtime<'_>, call: &TriggerCall<'_>, mut row: Vec<V
     let mut document = String::new();
     for name in texts {
         if let Value::Text(text) = &row[position(name, &[oid::TEXT, oid::VARCHAR], "a character")?] {
+            interrupt::allocate(2 * (document.len() + text.len()))?;
             document.extend([text, " "]);
         }
     }
@@ -68,6 +69,6 @@ fn update_tsvector(session: &Runtime<'_>, call: &TriggerCall<'_>, mut row: Vec<V
     let args = &[oid::REGCONFIG, oid::TEXT];
     let of_kernel = rupg_func::Call { session, args, ret: oid::TSVECTOR, variadic: false, want: None };
     row[position(vector, &[oid::TSVECTOR], "tsvector")?] =
-        text_search::call(TO_TSVECTOR, &of_kernel, &[language, Value::Text(document)])?;
+        call_builtin(TO_TSVECTOR, &of_kernel, &[language, Value::Text(document)])?;
     Ok(row)
 }

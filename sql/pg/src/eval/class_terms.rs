@@ -34,10 +34,10 @@ const MAX_TERM_BYTES: usize = 200;
 pub fn trigrams(value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     let mut all = terms::of(oid::TEXT, value)?;
     if let Value::Text(text) = value {
-        all.extend(pg_trgm::index_terms(text, LetterRules::Unicode));
+        all.extend(pg_trgm::index_terms(text, LetterRules::Unicode)?);
         // An index does not know its database's LC_CTYPE, so it also has the trigrams under "C".
         if !text.is_ascii() {
-            all.extend(pg_trgm::index_terms(text, LetterRules::Ascii));
+            all.extend(pg_trgm::index_terms(text, LetterRules::Ascii)?);
         }
     }
     Ok(all)
@@ -93,7 +93,7 @@ pub fn search_trigrams(operator: &str, operand: &Value, runtime: &Runtime<'_>) -
 
     let rules = Some(LetterRules::of_session(runtime)).filter(|rules| *rules != LetterRules::Turkic)?;
     let threshold = pg_trgm::session_threshold(runtime, setting).ok()?;
-    let trigrams = pg_trgm::index_terms(text, rules);
+    let trigrams = pg_trgm::index_terms(text, rules).ok()?;
 
     // With a given number of common trigrams, a text is most similar if it has no others.
     match (0..=trigrams.len()).find(|common| pg_trgm::jaccard_index(*common, trigrams.len(), *common) >= threshold) {

@@ -133,7 +133,7 @@ fn parse_list(list: &str) -> Result<Vec<f64>> {
             Err(_) => Err(syntax_error()),
         }
     };
-    let all = list.split(',').map(str::trim_ascii).map(number).collect::<Result<Vec<_>>>()?;
+    let all = list.split(',').take(MAX_DIMENSIONS + 1).map(str::trim_ascii).map(number).collect::<Result<Vec<_>>>()?;
     if all.len() > MAX_DIMENSIONS { Err(syntax_error()) } else { Ok(all) }
 }
 

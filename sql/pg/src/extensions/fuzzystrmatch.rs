@@ -4,6 +4,7 @@ use rupg_common::Result;
 use rupg_types::Value;
 
 use super::{Extension, int_argument, invalid_parameter_error, text_argument};
+use crate::interrupt;
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "fuzzystrmatch",
@@ -41,11 +42,14 @@ fn edit_costs(arguments: &[Value]) -> [i32; 3] {
 
 /// Returns the Levenshtein distance. A distance above `most` is reported as `most + 1`.
 fn levenshtein(arguments: &[Value], [insertion, deletion, substitution]: [i32; 3], most: Option<i32>) -> Result<Value> {
-    let [from, to] = [0, 1].map(|at| text_argument(arguments, at).chars().collect::<Vec<char>>());
+    let [from, to] =
+        [0, 1].map(|at| text_argument(arguments, at).chars().take(MAX_CHARACTERS + 1).collect::<Vec<char>>());
     if from.len().max(to.len()) > MAX_CHARACTERS {
         let message = format!("levenshtein argument exceeds maximum length of {MAX_CHARACTERS} characters");
         return Err(invalid_parameter_error(message));
     }
+
+    interrupt::step(from.len() * to.len())?;
 
     // The cost of turning the current prefix of `from` into each prefix of `to`.
     let mut row: Vec<i32> = (0..=to.len() as i32).map(|count| count.saturating_mul(insertion)).collect();

@@ -1,6 +1,10 @@
 //! The extension `hstore`: a type that maps text keys to values, each of which is a text or NULL.
 
-use std::{collections::BTreeMap, iter::Peekable, str::Chars};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter::Peekable,
+    str::Chars,
+};
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
@@ -11,6 +15,7 @@ use super::{
     base_type::{BaseType, forms},
     make_array, push_hex, text_argument,
 };
+use crate::{eval::value_bytes, interrupt};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "hstore",
@@ -46,19 +51,20 @@ pub(super) const EXTENSION: Extension = Extension {
         ("hstore_exists_any", |_, given| Ok(Value::Bool(keys_present(given)?.contains(&true)))),
         ("hstore_exists_all", |_, given| Ok(Value::Bool(!keys_present(given)?.contains(&false)))),
         ("hstore_slice", |_, given| {
-            filter_pairs(given, |key, _| text_array_argument(given, 1).any(|named| named == Some(key)))
+            let named = key_set(given)?;
+            filter_pairs(given, |key, _| named.contains(key))
         }),
         ("hstore_delete", |_, given| filter_pairs(given, |key, _| key != text_argument(given, 1))),
         ("hstore_delete_keys", |_, given| {
-            filter_pairs(given, |key, _| text_array_argument(given, 1).all(|named| named != Some(key)))
+            let named = key_set(given)?;
+            filter_pairs(given, |key, _| !named.contains(key))
         }),
         ("hstore_delete_pairs", |_, given| {
             let gone = hstore_argument(given, 1)?;
             filter_pairs(given, |key, value| gone.get(key) != Some(value))
         }),
         ("hstore_concat", |_, given| {
-            Ok(Hstore::from_pairs(hstore_argument(given, 1)?.iter().chain(hstore_argument(given, 0)?.iter()))
-                .to_value())
+            Hstore::from_pairs(hstore_argument(given, 1)?.iter().chain(hstore_argument(given, 0)?.iter()))?.to_value()
         }),
         ("hstore_contains", |_, given| {
             Ok(Value::Bool(hstore_argument(given, 0)?.contains(&hstore_argument(given, 1)?)))
@@ -68,7 +74,7 @@ pub(super) const EXTENSION: Extension = Extension {
         }),
         ("hstore_from_text", |_, given| {
             let [key, value] = [0, 1].map(|at| given.get(at).and_then(Value::as_str));
-            Ok(key.map_or(Value::Null, |key| Hstore::from_pairs([(key, value)]).to_value()))
+            key.map_or(Ok(Value::Null), |key| Hstore::from_pairs([(key, value)])?.to_value())
         }),
         ("hstore_from_array", |_, given| from_array(given)),
         ("hstore_from_arrays", from_arrays),
@@ -92,20 +98,25 @@ pub(super) const EXTENSION: Extension = Extension {
     ..Extension::EMPTY
 };
 
+/// The steps that it takes to find the place of a key.
+const STEPS_PER_PAIR: usize = 16;
+
 /// The pairs in PostgreSQL's order: by the length of the key, then by its bytes.
 #[derive(Default)]
 struct Hstore(BTreeMap<(usize, String), Option<String>>);
 
 impl Hstore {
-    fn from_pairs<'a>(all: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Self {
+    fn from_pairs<'a>(all: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Result<Self> {
         let mut pairs = Hstore::default();
-        all.into_iter().for_each(|(key, value)| pairs.add(key.to_owned(), value.map(str::to_owned)));
-        pairs
+        all.into_iter().try_for_each(|(key, value)| pairs.add(key.to_owned(), value.map(str::to_owned)))?;
+        Ok(pairs)
     }
 
     /// Adds a pair, unless the key is there already.
-    fn add(&mut self, key: String, value: Option<String>) {
+    fn add(&mut self, key: String, value: Option<String>) -> Result<()> {
+        interrupt::step(STEPS_PER_PAIR)?;
         self.0.entry((key.len(), key)).or_insert(value);
+        Ok(())
     }
 
     fn iter(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
@@ -124,8 +135,9 @@ impl Hstore {
         output_pairs(&Vec::from_iter(self.iter()))
     }
 
-    fn to_value(&self) -> Value {
-        Value::Text(self.output())
+    fn to_value(&self) -> Result<Value> {
+        interrupt::allocate(self.0.len() * size_of::<(&str, Option<&str>)>())?;
+        Ok(Value::Text(self.output()))
     }
 
     /// Parses `key => value, …`. Fails with 42601 for a syntax error.
@@ -145,7 +157,7 @@ impl Hstore {
             let is_quoted = reader.skip_blanks() == Some('"');
             let value = reader.read_key_or_value(',')?;
             let is_null = !is_quoted && value.eq_ignore_ascii_case("null");
-            pairs.add(key, (!is_null).then_some(value));
+            pairs.add(key, (!is_null).then_some(value))?;
 
             if reader.skip_blanks().is_some() {
                 reader.expect(',')?;
@@ -177,11 +189,10 @@ fn output_pairs(pairs: &[(&str, Option<&str>)]) -> String {
 
 fn push_quoted(text: &str, out: &mut String) {
     out.push('"');
-    for letter in text.chars() {
-        if matches!(letter, '"' | '\\') {
-            out.push('\\');
-        }
-        out.push(letter);
+    if text.contains('"') || text.contains('\\') {
+        out.push_str(&text.replace('\\', "\\\\").replace('"', "\\\""));
+    } else {
+        out.push_str(text);
     }
     out.push('"');
 }
@@ -218,6 +229,7 @@ impl HstoreParser<'_> {
         let is_quoted = self.rest.next_if_eq(&'"').is_some();
         let mut word = String::new();
         loop {
+            interrupt::step(1)?;
             let ends = self.rest.peek().is_none_or(|next| *next == end || next.is_ascii_whitespace());
             if ends && !is_quoted && !word.is_empty() {
                 return Ok(word);
@@ -289,7 +301,8 @@ pub(crate) fn subscript(container: &Value, key: &Value, assigned: Option<&Value>
     match (key.as_str(), assigned) {
         (key, None) => Ok(text_or_null(key.and_then(|key| old.get(key).flatten()))),
         (Some(key), Some(new)) => {
-            Ok(Hstore::from_pairs([(key, new.as_str())].into_iter().chain(old.iter())).to_value())
+            interrupt::allocate(4 * [container, new].map(value_bytes).iter().sum::<usize>())?;
+            Hstore::from_pairs([(key, new.as_str())].into_iter().chain(old.iter()))?.to_value()
         }
         (None, Some(_)) => {
             Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "hstore subscript in assignment must not be null"))
@@ -317,17 +330,34 @@ fn text_array_argument(arguments: &[Value], at: usize) -> impl Iterator<Item = O
 /// Takes an hstore and an array of keys as `arguments`, and returns for each key whether the hstore contains it.
 fn keys_present(arguments: &[Value]) -> Result<Vec<bool>> {
     let pairs = hstore_argument(arguments, 0)?;
-    Ok(text_array_argument(arguments, 1).flatten().map(|key| pairs.get(key).is_some()).collect())
+    let is_present = |key| interrupt::step(STEPS_PER_PAIR).map(|()| pairs.get(key).is_some());
+    text_array_argument(arguments, 1).flatten().map(is_present).collect()
+}
+
+/// Returns the keys in the second argument, which is an array.
+fn key_set(arguments: &[Value]) -> Result<BTreeSet<&str>> {
+    let mut keys = BTreeSet::new();
+    for key in text_array_argument(arguments, 1).flatten() {
+        interrupt::step(STEPS_PER_PAIR)?;
+        keys.insert(key);
+    }
+    Ok(keys)
 }
 
 fn filter_pairs(arguments: &[Value], keep: impl Fn(&str, Option<&str>) -> bool) -> Result<Value> {
-    Ok(Hstore::from_pairs(hstore_argument(arguments, 0)?.iter().filter(|(key, value)| keep(key, *value))).to_value())
+    Hstore::from_pairs(hstore_argument(arguments, 0)?.iter().filter(|(key, value)| keep(key, *value)))?.to_value()
 }
 
 fn fetch_many(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let pairs = hstore_argument(arguments, 0)?;
     let dims = array_at(arguments, 1).map(|keys| keys.dims.clone()).unwrap_or_default();
-    let values = text_array_argument(arguments, 1).map(|key| pairs.get(key?)?.map(Value::text)).collect();
+    let fetch = |key: Option<&str>| {
+        let value = key.and_then(|key| pairs.get(key).flatten());
+        interrupt::step(STEPS_PER_PAIR)?;
+        interrupt::allocate(value.map_or(0, str::len))?;
+        Ok(value.map(Value::text))
+    };
+    let values = text_array_argument(arguments, 1).map(fetch).collect::<Result<_>>()?;
     Ok(Value::Array(Box::new(Array { dims, values })))
 }
 
@@ -350,7 +380,7 @@ fn array_shape_error(message: &str) -> Result<Value> {
 
 fn pairs_to_value<'a>(all: impl Iterator<Item = (Option<&'a str>, Option<&'a str>)>) -> Result<Value> {
     let all = all.map(|(key, value)| Ok((key.ok_or_else(null_key_error)?, value)));
-    Ok(Hstore::from_pairs(all.collect::<Result<Vec<_>>>()?).to_value())
+    Hstore::from_pairs(all.collect::<Result<Vec<_>>>()?)?.to_value()
 }
 
 fn from_array(arguments: &[Value]) -> Result<Value> {
@@ -390,17 +420,23 @@ fn to_json(arguments: &[Value], result_type: u32, loose: bool) -> Result<Value> 
     };
 
     let pair = |(key, value): (&str, Option<&str>)| {
+        // A control character takes six bytes.
+        interrupt::allocate(size_of::<String>() + 6 * (key.len() + value.map_or(0, str::len)))?;
         let value = match value {
             None => "null".to_owned(),
             Some(truth @ ("t" | "f")) if loose => (truth == "t").to_string(),
+            Some(number) if loose && is_number(number) && result_type == oid::JSONB => rupg_types::jsonb_in(number)?,
             Some(number) if loose && is_number(number) => number.to_owned(),
             Some(other) => quoted(other),
         };
-        format!("{}: {value}", quoted(key))
+        interrupt::allocate(value.len())?;
+        Ok(format!("{}: {value}", quoted(key)))
     };
 
-    let object = format!("{{{}}}", hstore_argument(arguments, 0)?.iter().map(pair).collect::<Vec<_>>().join(", "));
-    Ok(Value::Text(if result_type == oid::JSONB { rupg_types::jsonb_in(&object)? } else { object }))
+    // The keys of `jsonb` have the same order.
+    let members = hstore_argument(arguments, 0)?.iter().map(pair).collect::<Result<Vec<_>>>()?;
+    interrupt::allocate(2 * members.iter().map(String::len).sum::<usize>())?;
+    Ok(Value::Text(format!("{{{}}}", members.join(", "))))
 }
 
 /// Returns the first argument as a row, with the name and type modifier of each field. NULL yields a row of NULLs.
@@ -428,15 +464,15 @@ fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     for ((field_type, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
         let (field_type, value) = crate::kernel::to_printable(*field_type, value, call.session);
         if value.is_null() {
-            pairs.add(name, None);
+            pairs.add(name, None)?;
             continue;
         }
 
         let mut out = Vec::new();
         rupg_func::output(field_type, &value, call.session, &mut out)?;
-        pairs.add(name, Some(String::from_utf8_lossy(&out).into_owned()));
+        pairs.add(name, Some(String::from_utf8_lossy(&out).into_owned()))?;
     }
-    Ok(pairs.to_value())
+    pairs.to_value()
 }
 
 fn populate_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {

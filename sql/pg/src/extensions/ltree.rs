@@ -11,6 +11,7 @@ use rupg_types::{Recv, Value};
 
 use self::{lquery::PathPattern, ltxtquery::TextQuery, word::MAX_LEVELS};
 use super::{Extension, base_type::BaseType, int_argument, invalid_parameter_error, text_argument};
+use crate::interrupt;
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "ltree",
@@ -109,7 +110,7 @@ fn check_length(count: usize, noun: &str) -> Result<()> {
 }
 
 fn input(path: &str) -> Result<String> {
-    let count = labels(path).len();
+    let count = if path.is_empty() { 0 } else { path.matches('.').count() + 1 };
     check_length(count, "labels")?;
     let mut scanner = word::Scanner::new("ltree", path);
     for level in 0..count {
@@ -179,7 +180,13 @@ fn index(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let offset = int_argument(arguments, 2);
     let distance = offset.unsigned_abs() as usize;
     let start = if offset < 0 { whole.len().saturating_sub(distance) } else { distance };
-    let found = (start..whole.len()).find(|at| !part.is_empty() && whole[*at..].starts_with(&part));
+    if part.is_empty() || start >= whole.len() {
+        return Ok(Value::Int4(-1));
+    }
+
+    // With dots around both, a search for the text finds only whole labels, and takes linear time.
+    let [searched, wanted] = [&whole[start..], &part[..]].map(|labels| format!(".{}.", labels.join(".")));
+    let found = searched.find(&wanted).map(|at| start + searched[..at].matches('.').count());
     Ok(Value::Int4(found.map_or(-1, |at| at as i32)))
 }
 
@@ -187,6 +194,7 @@ fn index(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 fn common_ancestor(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut common: Option<Vec<&str>> = None;
     for path in arguments.iter().map(elements).collect::<Result<Vec<_>>>()?.into_iter().flatten() {
+        interrupt::step(1 + path.len())?;
         let mut parent = labels(path);
         if parent.pop().is_none() {
             return Ok(Value::Null);
@@ -231,14 +239,33 @@ fn first_match(arguments: &[Value], paths_at: usize, condition: PathPredicate) -
     let operand = |at: usize| arguments.get(at).map_or(Ok(Vec::new()), elements);
     let paths = operand(paths_at)?;
     for other in operand(1 - paths_at)? {
-        let find = |holds: &dyn Fn(&[&str]) -> bool| paths.iter().copied().find(|path| holds(&labels(path)));
-        let matching_path = match condition {
-            PathPredicate::IsAncestor => find(&|path| labels(other).starts_with(path)),
-            PathPredicate::IsDescendant => find(&|path| path.starts_with(&labels(other))),
-            PathPredicate::MatchesPattern => {
-                PathPattern::parse(other).map(|pattern| find(&|path| pattern.matches(path)))?
+        interrupt::step(1 + other.len())?;
+        let find = |holds: &dyn Fn(&[&str]) -> Result<bool>| -> Result<Option<&str>> {
+            for path in &paths {
+                interrupt::step(1 + path.len())?;
+                if holds(&labels(path))? {
+                    return Ok(Some(*path));
+                }
             }
-            PathPredicate::MatchesText => TextQuery::parse(other).map(|query| find(&|path| query.matches(path)))?,
+            Ok(None)
+        };
+        let matching_path = match condition {
+            PathPredicate::IsAncestor => {
+                let descendant = labels(other);
+                find(&|path| Ok(descendant.starts_with(path)))?
+            }
+            PathPredicate::IsDescendant => {
+                let ancestor = labels(other);
+                find(&|path| Ok(path.starts_with(&ancestor)))?
+            }
+            PathPredicate::MatchesPattern => {
+                let pattern = PathPattern::parse(other)?;
+                find(&|path| pattern.matches(path))?
+            }
+            PathPredicate::MatchesText => {
+                let query = TextQuery::parse(other)?;
+                find(&|path| query.matches(path))?
+            }
         };
         if let Some(path) = matching_path {
             return Ok(Value::text(path));

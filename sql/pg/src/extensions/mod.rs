@@ -384,6 +384,25 @@ pub fn distance(symbol: &str) -> Option<Distance> {
         .map(|(_, body)| *body)
 }
 
+/// Long values are hashed, encrypted or converted in pieces of so many bytes, between which that can be interrupted.
+const PIECE_BYTES: usize = 4096;
+
+/// Hands the pieces of `data` to `take`, which needs up to a step for each byte.
+fn each_piece(data: &[u8], mut take: impl FnMut(&[u8])) -> Result<()> {
+    for piece in data.chunks(PIECE_BYTES) {
+        crate::interrupt::step(piece.len())?;
+        take(piece);
+    }
+    Ok(())
+}
+
+/// Returns the hash of the concatenated parts.
+fn digest_of<D: md5::Digest>(parts: &[&[u8]]) -> Result<Vec<u8>> {
+    let mut digest = D::new();
+    parts.iter().try_for_each(|part| each_piece(part, |piece| digest.update(piece)))?;
+    Ok(digest.finalize().to_vec())
+}
+
 /// Builds a one-dimensional array.
 fn make_array(values: impl Iterator<Item = Value>) -> Value {
     Value::Array(Box::new(Array::one(values.map(|value| Some(value).filter(|value| !value.is_null())).collect())))

@@ -56,6 +56,8 @@ pub fn definitions() -> Result<Vec<String>> {
 
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
+/// The longest cron expression. One that lists each minute, hour and day has 400 bytes.
+const MAX_SCHEDULE_BYTES: usize = 10_000;
 const MINUTES_PER_DAY: i64 = 24 * 60;
 
 /// When a job runs.
@@ -109,7 +111,7 @@ fn parse_field(field: &str, bounds: RangeInclusive<usize>, names: &[&str]) -> Op
 impl CronExpression {
     /// As in pg_cron, words after the fifth are ignored.
     fn parse(text: &str) -> Option<Self> {
-        let words = Vec::from_iter(text.split_ascii_whitespace());
+        let words = Vec::from_iter(text.split_ascii_whitespace().take(5));
         let [minute, hour, day, month, weekday] = *words.first_chunk::<5>()?;
         Some(CronExpression {
             minutes: parse_field(minute, 0..=59, &[])?,
@@ -142,7 +144,7 @@ impl Schedule {
     /// Parses a cron expression, a nickname such as `@daily`, or `N seconds`. Fails with 22023, and with 0A000 for
     /// `@reboot`, because a cluster has no single start.
     pub fn parse(text: &str) -> Result<Self> {
-        let words = Vec::from_iter(text.split_ascii_whitespace());
+        let words = Vec::from_iter(text.split_ascii_whitespace().take(3));
         let calendar = |fields: &str| CronExpression::parse(fields).map(Schedule::Calendar);
         let schedule = match words[..] {
             ["@reboot" | "@restart", ..] => return Err(not_yet("the schedule @reboot")),
@@ -154,6 +156,7 @@ impl Schedule {
             [count, unit] if unit.eq_ignore_ascii_case("second") || unit.eq_ignore_ascii_case("seconds") => {
                 count.parse::<u8>().ok().filter(|seconds| (1..60).contains(seconds)).map(Schedule::Interval)
             }
+            _ if text.len() > MAX_SCHEDULE_BYTES => None,
             _ => calendar(text),
         };
 

@@ -3,14 +3,14 @@
 //! A word is a run of letters and digits, lower-cased and padded with two leading spaces and one trailing space.
 //! Its trigrams are all its three-character substrings: `cat` has `  c`, ` ca`, `cat` and `at `.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Session};
 use rupg_types::{Array, Value};
 
 use super::{Extension, text_argument};
-use crate::{collation::LetterRules, parse::parsed::not_yet};
+use crate::{collation::LetterRules, interrupt, parse::parsed::not_yet};
 
 pub(crate) const SIMILARITY: &str = "pg_trgm.similarity_threshold";
 pub(crate) const WORD: &str = "pg_trgm.word_similarity_threshold";
@@ -24,49 +24,45 @@ pub(super) const EXTENSION: Extension = Extension {
     functions: &[
         ("set_limit", |_, _| Err(not_yet("set_limit").with_hint(format!("SET {SIMILARITY} does the same.")))),
         ("show_limit", |call, _| threshold(call, SIMILARITY).map(Value::Float4)),
-        ("show_trgm", |call, arguments| {
-            let texts: Vec<Option<Value>> = trigram_set(text_argument(arguments, 0), letter_rules(call))
-                .into_iter()
-                .map(|one| Some(Value::Text(format_trigram(one))))
-                .collect();
-            Ok(Value::Array(Box::new(Array::one(texts))))
-        }),
-        ("similarity", |call, arguments| Ok(Value::Float4(similarity(letter_rules(call), arguments)))),
-        ("similarity_dist", |call, arguments| Ok(Value::Float4(1.0 - similarity(letter_rules(call), arguments)))),
+        ("show_trgm", show_trigrams),
+        ("similarity", |call, arguments| Ok(Value::Float4(similarity(letter_rules(call), arguments)?))),
+        ("similarity_dist", |call, arguments| Ok(Value::Float4(1.0 - similarity(letter_rules(call), arguments)?))),
         ("similarity_op", |call, arguments| {
-            Ok(Value::Bool(similarity(letter_rules(call), arguments) >= threshold(call, SIMILARITY)?))
+            Ok(Value::Bool(similarity(letter_rules(call), arguments)? >= threshold(call, SIMILARITY)?))
         }),
         ("word_similarity", |call, arguments| {
-            Ok(Value::Float4(word_similarity(letter_rules(call), arguments, false, false)))
+            Ok(Value::Float4(word_similarity(letter_rules(call), arguments, false, false)?))
         }),
         ("word_similarity_dist_op", |call, arguments| {
-            Ok(Value::Float4(1.0 - word_similarity(letter_rules(call), arguments, false, false)))
+            Ok(Value::Float4(1.0 - word_similarity(letter_rules(call), arguments, false, false)?))
         }),
         ("word_similarity_dist_commutator_op", |call, arguments| {
-            Ok(Value::Float4(1.0 - word_similarity(letter_rules(call), arguments, false, true)))
+            Ok(Value::Float4(1.0 - word_similarity(letter_rules(call), arguments, false, true)?))
         }),
         ("word_similarity_op", |call, arguments| {
-            Ok(Value::Bool(word_similarity(letter_rules(call), arguments, false, false) >= threshold(call, WORD)?))
+            Ok(Value::Bool(word_similarity(letter_rules(call), arguments, false, false)? >= threshold(call, WORD)?))
         }),
         ("word_similarity_commutator_op", |call, arguments| {
-            Ok(Value::Bool(word_similarity(letter_rules(call), arguments, false, true) >= threshold(call, WORD)?))
+            Ok(Value::Bool(word_similarity(letter_rules(call), arguments, false, true)? >= threshold(call, WORD)?))
         }),
         ("strict_word_similarity", |call, arguments| {
-            Ok(Value::Float4(word_similarity(letter_rules(call), arguments, true, false)))
+            Ok(Value::Float4(word_similarity(letter_rules(call), arguments, true, false)?))
         }),
         ("strict_word_similarity_dist_op", |call, arguments| {
-            Ok(Value::Float4(1.0 - word_similarity(letter_rules(call), arguments, true, false)))
+            Ok(Value::Float4(1.0 - word_similarity(letter_rules(call), arguments, true, false)?))
         }),
         ("strict_word_similarity_dist_commutator_op", |call, arguments| {
-            Ok(Value::Float4(1.0 - word_similarity(letter_rules(call), arguments, true, true)))
+            Ok(Value::Float4(1.0 - word_similarity(letter_rules(call), arguments, true, true)?))
         }),
         ("strict_word_similarity_op", |call, arguments| {
             Ok(Value::Bool(
-                word_similarity(letter_rules(call), arguments, true, false) >= threshold(call, STRICT_WORD)?,
+                word_similarity(letter_rules(call), arguments, true, false)? >= threshold(call, STRICT_WORD)?,
             ))
         }),
         ("strict_word_similarity_commutator_op", |call, arguments| {
-            Ok(Value::Bool(word_similarity(letter_rules(call), arguments, true, true) >= threshold(call, STRICT_WORD)?))
+            Ok(Value::Bool(
+                word_similarity(letter_rules(call), arguments, true, true)? >= threshold(call, STRICT_WORD)?,
+            ))
         }),
     ],
     settings: &[(SIMILARITY, "0.3"), (WORD, "0.6"), (STRICT_WORD, "0.5")],
@@ -75,6 +71,9 @@ pub(super) const EXTENSION: Extension = Extension {
 
 /// A trigram as PostgreSQL stores it: its bytes, or a three-byte hash if it has multi-byte characters.
 type Trigram = [u8; 3];
+
+/// The steps that it takes to compute a trigram and to find it in a set.
+const STEPS_PER_TRIGRAM: usize = 8;
 
 /// One occurrence of a trigram in a text.
 struct PositionedTrigram {
@@ -101,33 +100,31 @@ pub(crate) fn session_threshold(session: &dyn Session, name: &str) -> Result<f32
         .ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\"")))
 }
 
-/// Returns the trigrams of a text in order, including duplicates.
-fn positioned_trigrams(text: &str, rules: LetterRules) -> Vec<PositionedTrigram> {
-    let lower = rules.fold(text);
-    let is_letter = |letter: char| letter.is_alphanumeric() && (letter.is_ascii() || rules != LetterRules::Ascii);
+/// Hands the trigrams of a text to `take` in order, including duplicates.
+fn each_trigram(text: &str, rules: LetterRules, mut take: impl FnMut(PositionedTrigram) -> Result<()>) -> Result<()> {
+    const BEFORE_WORD: [char; 2] = [' '; 2];
 
-    let mut trigrams = Vec::new();
-    for word in lower.split(|letter: char| !is_letter(letter)).filter(|word| !word.is_empty()) {
-        let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).collect();
-        let begin = trigrams.len();
-        let count = padded.len() - 2;
-        let positioned = |(at, letters): (usize, &[char])| PositionedTrigram {
-            trigram: trigram(letters),
-            starts_word: at == 0,
-            ends_word: at + 1 == count,
-        };
-        trigrams.extend(padded.windows(3).enumerate().map(positioned));
-        debug_assert_eq!(trigrams.len(), begin + count);
+    let mut previous = BEFORE_WORD;
+    for sign in text.chars().chain([' ']) {
+        interrupt::step(STEPS_PER_TRIGRAM)?;
+        let letter = rules.lower(sign);
+        let is_letter = letter.is_alphanumeric() && (letter.is_ascii() || rules != LetterRules::Ascii);
+        let starts_word = previous == BEFORE_WORD;
+        if is_letter || !starts_word {
+            let trigram = trigram([previous[0], previous[1], if is_letter { letter } else { ' ' }]);
+            take(PositionedTrigram { trigram, starts_word, ends_word: !is_letter })?;
+        }
+        previous = if is_letter { [previous[1], letter] } else { BEFORE_WORD };
     }
-    trigrams
+    Ok(())
 }
 
-fn trigram(letters: &[char]) -> Trigram {
-    let bytes: String = letters.iter().collect();
-    <[u8; 3]>::try_from(bytes.as_bytes()).unwrap_or_else(|_| {
-        let hash = legacy_crc32(bytes.as_bytes()).to_le_bytes();
-        [hash[0], hash[1], hash[2]]
-    })
+fn trigram(letters: [char; 3]) -> Trigram {
+    if letters.iter().all(char::is_ascii) {
+        return letters.map(|letter| letter as u8);
+    }
+    let [first, second, third, _] = legacy_crc32(String::from_iter(letters).as_bytes()).to_le_bytes();
+    [first, second, third]
 }
 
 /// PostgreSQL's legacy CRC-32 (before 9.5), which `pg_trgm` still uses: it combines the table of the reflected
@@ -139,13 +136,27 @@ fn legacy_crc32(bytes: &[u8]) -> u32 {
 }
 
 /// Returns the distinct trigrams of a text, sorted as signed bytes like in PostgreSQL.
-fn trigram_set(text: &str, rules: LetterRules) -> BTreeSet<[i8; 3]> {
-    positioned_trigrams(text, rules).into_iter().map(|placed| placed.trigram.map(|byte| byte as i8)).collect()
+fn trigram_set(text: &str, rules: LetterRules) -> Result<BTreeSet<[i8; 3]>> {
+    let mut trigrams = BTreeSet::new();
+    each_trigram(text, rules, |placed| {
+        trigrams.insert(placed.trigram.map(u8::cast_signed));
+        Ok(())
+    })?;
+    Ok(trigrams)
 }
 
-/// Returns the distinct trigrams of a text as the terms of an index.
-pub(crate) fn index_terms(text: &str, rules: LetterRules) -> BTreeSet<Vec<u8>> {
-    positioned_trigrams(text, rules).into_iter().map(|placed| placed.trigram.to_vec()).collect()
+/// Returns the distinct trigrams of a text as the terms of an index. Fails only if the statement is interrupted.
+pub(crate) fn index_terms(text: &str, rules: LetterRules) -> Result<BTreeSet<Vec<u8>>> {
+    let trigrams = trigram_set(text, rules)?;
+    interrupt::allocate(trigrams.len() * 3 * size_of::<Vec<u8>>())?;
+    Ok(trigrams.into_iter().map(|trigram| trigram.map(i8::cast_unsigned).to_vec()).collect())
+}
+
+fn show_trigrams(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let trigrams = trigram_set(text_argument(arguments, 0), letter_rules(call))?;
+    interrupt::allocate(trigrams.len() * 2 * size_of::<Value>())?;
+    let text = |trigram| interrupt::step(STEPS_PER_TRIGRAM).map(|()| Some(Value::Text(format_trigram(trigram))));
+    Ok(Value::Array(Box::new(Array::one(trigrams.into_iter().map(text).collect::<Result<_>>()?))))
 }
 
 /// Formats a trigram for `show_trgm`: as text if it is printable, otherwise in hexadecimal.
@@ -164,67 +175,82 @@ pub(crate) fn jaccard_index(common: usize, one: usize, other: usize) -> f32 {
     if one == 0 || other == 0 { 0.0 } else { common as f32 / (one + other - common) as f32 }
 }
 
-fn similarity(rules: LetterRules, arguments: &[Value]) -> f32 {
-    let [one, other] = [0, 1].map(|at| trigram_set(text_argument(arguments, at), rules));
-    jaccard_index(one.intersection(&other).count(), one.len(), other.len())
+fn similarity(rules: LetterRules, arguments: &[Value]) -> Result<f32> {
+    let one = trigram_set(text_argument(arguments, 0), rules)?;
+    let other = trigram_set(text_argument(arguments, 1), rules)?;
+    Ok(jaccard_index(one.intersection(&other).count(), one.len(), other.len()))
 }
 
 /// Returns the greatest similarity between the first argument and any part of the second. With `strict`, the part must
 /// consist of whole words. `swapped` exchanges the two arguments.
-fn word_similarity(rules: LetterRules, arguments: &[Value], strict: bool, swapped: bool) -> f32 {
+fn word_similarity(rules: LetterRules, arguments: &[Value], strict: bool, swapped: bool) -> Result<f32> {
     let (word, text) = if swapped {
         (text_argument(arguments, 1), text_argument(arguments, 0))
     } else {
         (text_argument(arguments, 0), text_argument(arguments, 1))
     };
-    let word: BTreeSet<Trigram> = positioned_trigrams(word, rules).into_iter().map(|placed| placed.trigram).collect();
-    TrigramWindow::new(&word, &positioned_trigrams(text, rules), strict).max_similarity()
+    TrigramWindow::new(&trigram_set(word, rules)?, text, rules, strict)?.max_similarity()
+}
+
+/// One occurrence of a trigram in the text that is searched.
+#[derive(Clone, Copy)]
+struct Occurrence {
+    /// The number of the trigram among the distinct ones of the text.
+    id: u32,
+    is_in_word: bool,
+    starts_word: bool,
+    ends_word: bool,
 }
 
 /// A sliding window over a text's trigrams, which finds the part most similar to a searched word, as PostgreSQL does.
 /// The window's end advances one trigram at a time. Its start advances whenever that increases the similarity.
-struct TrigramWindow<'a> {
-    word: &'a BTreeSet<Trigram>,
-    text: &'a [PositionedTrigram],
+struct TrigramWindow {
+    /// The number of distinct trigrams in the searched word.
+    word_trigrams: usize,
+    text: Vec<Occurrence>,
     strict: bool,
     /// The position of the window's first trigram. `None` while the window is still empty.
     start: Option<usize>,
-    /// For each distinct trigram, the position of its last occurrence in the sliding window, or `None` if it is not in
-    /// the window. Indexed by the trigram's number from `trigram_ids`.
+    /// For each [`Occurrence::id`], the position of its last occurrence in the sliding window, or `None` if it is not in
+    /// the window.
     last_positions: Vec<Option<usize>>,
-    /// Maps each position in the text to a number that identifies the trigram there, namely the position of that
-    /// trigram's first occurrence.
-    trigram_ids: Vec<usize>,
     /// The number of distinct trigrams in the window, and how many of them also occur in the searched word.
     counts: (usize, usize),
 }
 
-impl<'a> TrigramWindow<'a> {
-    fn new(word: &'a BTreeSet<Trigram>, text: &'a [PositionedTrigram], strict: bool) -> Self {
-        let first = |placed: &PositionedTrigram| {
-            text.iter().position(|other| other.trigram == placed.trigram).unwrap_or_default()
-        };
-        TrigramWindow {
-            word,
-            text,
+impl TrigramWindow {
+    fn new(word: &BTreeSet<[i8; 3]>, text: &str, rules: LetterRules, strict: bool) -> Result<Self> {
+        // Each character ends at most one trigram, and so does the end of the text.
+        let capacity = text.chars().count() + 1;
+        interrupt::allocate(capacity * size_of::<Occurrence>())?;
+        let mut occurrences = Vec::with_capacity(capacity);
+        let mut ids = BTreeMap::new();
+        each_trigram(text, rules, |PositionedTrigram { trigram, starts_word, ends_word }| {
+            let next_id = ids.len() as u32;
+            let (id, is_in_word) =
+                *ids.entry(trigram).or_insert_with(|| (next_id, word.contains(&trigram.map(u8::cast_signed))));
+            occurrences.push(Occurrence { id, is_in_word, starts_word, ends_word });
+            Ok(())
+        })?;
+
+        interrupt::allocate(ids.len() * size_of::<Option<usize>>())?;
+        Ok(TrigramWindow {
+            word_trigrams: word.len(),
+            text: occurrences,
             strict,
             start: strict.then_some(0),
-            last_positions: vec![None; text.len()],
-            trigram_ids: text.iter().map(first).collect(),
+            last_positions: vec![None; ids.len()],
             counts: (0, 0),
-        }
+        })
     }
 
-    fn is_in_word(&self, at: usize) -> bool {
-        self.word.contains(&self.text[at].trigram)
-    }
-
-    fn max_similarity(mut self) -> f32 {
+    fn max_similarity(mut self) -> Result<f32> {
         let mut greatest = 0.0f32;
         for end in 0..self.text.len() {
-            let is_in_word = self.is_in_word(end);
+            interrupt::step(1)?;
+            let is_in_word = self.text[end].is_in_word;
             if self.start.is_some() || is_in_word {
-                let last = &mut self.last_positions[self.trigram_ids[end]];
+                let last = &mut self.last_positions[self.text[end].id as usize];
                 if last.is_none() {
                     self.counts.0 += 1;
                     self.counts.1 += usize::from(is_in_word);
@@ -238,21 +264,22 @@ impl<'a> TrigramWindow<'a> {
                     self.start = Some(end);
                     self.counts.0 = 1;
                 }
-                greatest = greatest.max(self.shrink(end));
+                greatest = greatest.max(self.shrink(end)?);
             }
         }
-        greatest
+        Ok(greatest)
     }
 
     /// Advances the start of the sliding window, whose last trigram is at position `end`, to where the window is most
     /// similar to the searched word. Returns that similarity.
-    fn shrink(&mut self, end: usize) -> f32 {
+    fn shrink(&mut self, end: usize) -> Result<f32> {
         let before = self.start.unwrap_or_default();
-        let similarity_of = |(all, common): (usize, usize)| jaccard_index(common, self.word.len(), all);
+        let similarity_of = |(all, common): (usize, usize)| jaccard_index(common, self.word_trigrams, all);
         let mut counts = self.counts;
         let mut best = (similarity_of(self.counts), before, self.counts);
 
         for begin in before..=end {
+            interrupt::step(1)?;
             if !self.strict || self.text[begin].starts_word {
                 let similarity = similarity_of(counts);
                 if similarity > best.0 {
@@ -260,22 +287,22 @@ impl<'a> TrigramWindow<'a> {
                 }
             }
 
-            if self.last_positions[self.trigram_ids[begin]] == Some(begin) {
+            if self.last_positions[self.text[begin].id as usize] == Some(begin) {
                 counts.0 -= 1;
-                counts.1 -= usize::from(self.is_in_word(begin));
+                counts.1 -= usize::from(self.text[begin].is_in_word);
             }
         }
 
         let (similarity, begin, counts) = best;
         for left in before..begin {
-            let last = &mut self.last_positions[self.trigram_ids[left]];
+            let last = &mut self.last_positions[self.text[left].id as usize];
             if *last == Some(left) {
                 *last = None;
             }
         }
         self.start = Some(begin);
         self.counts = counts;
-        similarity
+        Ok(similarity)
     }
 }
 
@@ -293,11 +320,13 @@ mod tests {
                 word_similarity(rules, &arguments, false, false),
                 word_similarity(rules, &arguments, true, false),
             ]
+            .map(Result::unwrap)
         };
 
         assert_eq!(similarity_of("word", "two words"), [0.363_636_37, 0.8, 0.571_428_6]);
         assert_eq!(similarity_of("", "a"), [0.0; 3]);
-        let texts: Vec<String> = trigram_set("Cat 9é", LetterRules::Unicode).into_iter().map(format_trigram).collect();
+        let texts: Vec<String> =
+            trigram_set("Cat 9é", LetterRules::Unicode).unwrap().into_iter().map(format_trigram).collect();
         assert_eq!(texts, ["0xb8ca58", "0xcc9b12", "  9", "  c", " ca", "at ", "cat"]);
         assert_eq!(similarity_of("жук", "жуки бегут")[1], 0.75);
     }

@@ -2,24 +2,21 @@
 //! functions for public keys fail with 0A000.
 
 mod armor;
+mod bcrypt;
 mod cipher;
+mod compression;
 mod md5_crypt;
 mod pgp;
 
-use base64::{
-    Engine,
-    alphabet::BCRYPT,
-    engine::{GeneralPurpose, general_purpose::NO_PAD},
-};
 use hmac::{Hmac, KeyInit, Mac};
-use md5::{Digest, Md5};
+use md5::Md5;
 use rupg_common::{Error, Result};
 use rupg_types::Value;
 use sha1::Sha1;
 use sha2::{Sha224, Sha256, Sha384, Sha512};
 
 use self::cipher::Direction::{Decrypt, Encrypt};
-use super::{Extension, bytes_argument, int_argument, invalid_parameter_error, text_argument};
+use super::{Extension, bytes_argument, digest_of, each_piece, int_argument, invalid_parameter_error, text_argument};
 use crate::parse::parsed::not_yet;
 
 pub(super) const EXTENSION: Extension = Extension {
@@ -58,35 +55,31 @@ pub(super) const EXTENSION: Extension = Extension {
 
 /// The maximum number of bytes that `gen_random_bytes` returns.
 const MAX_RANDOM: i32 = 1024;
-/// The bcrypt cost (log2 of the number of rounds): default, minimum and maximum.
-const ROUNDS: (i32, i32, i32) = (6, 4, 31);
-/// The length of a bcrypt salt in characters, after the prefix such as `$2a$06$`.
-const SALT: usize = 22;
 
 fn unknown_hash_error(name: &str) -> Error {
     invalid_parameter_error(format!("Cannot use \"{name}\": No such hash algorithm"))
 }
 
 fn digest(data: &[u8], name: &str) -> Result<Vec<u8>> {
-    Ok(match name.to_ascii_lowercase().as_str() {
-        "md5" => Md5::digest(data).to_vec(),
-        "sha1" => Sha1::digest(data).to_vec(),
-        "sha224" => Sha224::digest(data).to_vec(),
-        "sha256" => Sha256::digest(data).to_vec(),
-        "sha384" => Sha384::digest(data).to_vec(),
-        "sha512" => Sha512::digest(data).to_vec(),
-        _ => return Err(unknown_hash_error(name)),
-    })
+    match name.to_ascii_lowercase().as_str() {
+        "md5" => digest_of::<Md5>(&[data]),
+        "sha1" => digest_of::<Sha1>(&[data]),
+        "sha224" => digest_of::<Sha224>(&[data]),
+        "sha256" => digest_of::<Sha256>(&[data]),
+        "sha384" => digest_of::<Sha384>(&[data]),
+        "sha512" => digest_of::<Sha512>(&[data]),
+        _ => Err(unknown_hash_error(name)),
+    }
 }
 
 fn hmac(data: &[u8], key: &[u8], name: &str) -> Result<Value> {
-    fn of<M: Mac + KeyInit>(data: &[u8], key: &[u8]) -> Vec<u8> {
+    fn of<M: Mac + KeyInit>(data: &[u8], key: &[u8]) -> Result<Vec<u8>> {
         let mut mac = <M as KeyInit>::new_from_slice(key).expect("a key may have any length");
-        mac.update(data);
-        mac.finalize().into_bytes().to_vec()
+        each_piece(data, |piece| mac.update(piece))?;
+        Ok(mac.finalize().into_bytes().to_vec())
     }
 
-    let compute: fn(&[u8], &[u8]) -> Vec<u8> = match name.to_ascii_lowercase().as_str() {
+    let compute = match name.to_ascii_lowercase().as_str() {
         "md5" => of::<Hmac<Md5>>,
         "sha1" => of::<Hmac<Sha1>>,
         "sha224" => of::<Hmac<Sha224>>,
@@ -95,7 +88,7 @@ fn hmac(data: &[u8], key: &[u8], name: &str) -> Result<Value> {
         "sha512" => of::<Hmac<Sha512>>,
         _ => return Err(unknown_hash_error(name)),
     };
-    Ok(Value::Bytea(compute(data, key)))
+    compute(data, key).map(Value::Bytea)
 }
 
 fn gen_random_bytes(count: i32) -> Result<Value> {
@@ -113,13 +106,8 @@ fn random_bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-fn bcrypt_base64() -> GeneralPurpose {
-    GeneralPurpose::new(&BCRYPT, NO_PAD)
-}
-
 /// `gen_salt`. Fails with 0A000 for the types that are based on DES or SHA-2.
 fn gen_salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
-    let (usual, least, most) = ROUNDS;
     match kind.to_ascii_lowercase().as_str() {
         "bf" => {}
         "md5" if rounds.is_some_and(|rounds| !matches!(rounds, 0 | 1000)) => {
@@ -131,37 +119,24 @@ fn gen_salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
     }
 
     // 0 means the default cost.
-    let rounds = rounds.filter(|rounds| *rounds != 0).unwrap_or(usual);
-    if !(least..=most).contains(&rounds) {
+    let rounds = rounds.filter(|rounds| *rounds != 0).unwrap_or(bcrypt::DEFAULT_COST);
+    if !bcrypt::COSTS.contains(&rounds) {
         return Err(invalid_parameter_error("gen_salt: Incorrect number of rounds"));
     }
-    Ok(Value::Text(format!("$2a${rounds:02}${}", bcrypt_base64().encode(random_bytes::<16>()))))
+    Ok(Value::Text(bcrypt::salt(rounds, random_bytes())))
 }
 
 /// `crypt`: hashes a password. `salt` is a salt, or an existing hash, which begins with its salt.
 fn crypt(password: &str, salt: &str) -> Result<Value> {
     if let Some(setting) = salt.strip_prefix(md5_crypt::PREFIX) {
-        return Ok(Value::Text(md5_crypt::hash(password.as_bytes(), setting)));
+        return md5_crypt::hash(password.as_bytes(), setting).map(Value::Text);
     }
 
-    let mut parts = salt.split('$').skip(1);
-    match parts.next() {
-        Some("2a") => {}
-        Some(kind @ ("2x" | "5" | "6")) => return Err(not_yet(&format!("crypt with a salt of the type ${kind}$"))),
-        None if salt.len() >= 2 => return Err(not_yet("crypt with a salt of the type des or xdes")),
-        _ => return Err(invalid_parameter_error("invalid salt")),
+    match salt.split('$').nth(1) {
+        Some(kind @ ("2x" | "5" | "6")) => Err(not_yet(&format!("crypt with a salt of the type ${kind}$"))),
+        None if salt.len() >= 2 => Err(not_yet("crypt with a salt of the type des or xdes")),
+        _ => bcrypt::hash(password.as_bytes(), salt).map(Value::Text),
     }
-
-    let rounds = parts.next().filter(|rounds| rounds.len() == 2).and_then(|rounds| rounds.parse::<u32>().ok());
-    let salt_text = parts.next().and_then(|rest| rest.get(..SALT));
-    let bytes = salt_text
-        .and_then(|salt_text| bcrypt_base64().decode(salt_text).ok())
-        .and_then(|bytes| <[u8; 16]>::try_from(bytes).ok());
-    let (Some(rounds), Some(bytes)) = (rounds, bytes) else { return Err(invalid_parameter_error("invalid salt")) };
-
-    let hash = bcrypt::hash_with_salt(password, rounds, bytes).map_err(|_| invalid_parameter_error("invalid salt"))?;
-    let hash = hash.format_for_version(bcrypt::Version::TwoA);
-    Ok(Value::Text(hash))
 }
 
 #[cfg(test)]

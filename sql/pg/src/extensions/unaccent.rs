@@ -13,6 +13,7 @@ use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 use super::{Extension, invalid_parameter_error, text_argument};
 use crate::{
     catalog::{self, TextSearchDictionary},
+    interrupt,
     oids::is_user_defined,
     parse::parsed::not_yet,
 };
@@ -83,10 +84,10 @@ pub fn check_options(options: &[(&str, String)]) -> Result<&'static str> {
 
 /// Runs `unaccent(text)` with `rules`, or `unaccent(regdictionary, text)` with those of the dictionary.
 fn call(rules: Rules, arguments: &[Value]) -> Result<Value> {
-    let [dictionary, _] = arguments else { return Ok(Value::Text(unaccent(text_argument(arguments, 0), rules))) };
+    let [dictionary, _] = arguments else { return unaccent(text_argument(arguments, 0), rules).map(Value::Text) };
     let rules = dictionary.as_oid().and_then(Rules::of_dictionary);
     let rules = rules.ok_or_else(|| not_yet("unaccent with another dictionary"))?;
-    Ok(Value::Text(unaccent(text_argument(arguments, 1), rules)))
+    unaccent(text_argument(arguments, 1), rules).map(Value::Text)
 }
 
 /// Rare letters and signs, each followed by its spelling, which may be empty or the sign itself.
@@ -114,10 +115,11 @@ fn rare_spelling(letter: char) -> Option<&'static str> {
     if letter.is_ascii() { None } else { SPELLINGS.get(&letter).copied() }
 }
 
-/// Returns a text without accents.
-pub(crate) fn unaccent(text: &str, rules: Rules) -> String {
+/// Returns a text without accents. Fails only if the statement is interrupted.
+pub(crate) fn unaccent(text: &str, rules: Rules) -> Result<String> {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
+        interrupt::step(1)?;
         // The blank keeps 1½ from becoming 11/2.
         if rules == Rules::Postgres18 && matches!(letter, '¼'..='¾' | '⅐'..='⅟' | '↉') {
             out.push(' ');
@@ -130,7 +132,7 @@ pub(crate) fn unaccent(text: &str, rules: Rules) -> String {
             None => out.push(letter),
         }
     }
-    out
+    Ok(out)
 }
 
 /// Returns the Unicode decomposition of a character without its combining marks.
@@ -225,6 +227,6 @@ mod tests {
     /// Stored indexes have these results.
     #[test]
     fn the_older_rules_stay() {
-        assert_eq!(unaccent("é 1½ ª µ ℌ 𝐀 \u{1f71}", Rules::of_symbol("unaccent")), "e 11/2 ª µ x 𝐀 \u{1f71}");
+        assert_eq!(unaccent("é 1½ ª µ ℌ 𝐀 \u{1f71}", Rules::of_symbol("unaccent")).unwrap(), "e 11/2 ª µ x 𝐀 \u{1f71}");
     }
 }

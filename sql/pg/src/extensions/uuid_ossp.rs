@@ -5,12 +5,12 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use md5::{Digest, Md5};
+use md5::Md5;
 use rupg_common::Result;
 use rupg_types::Value;
 use sha1::Sha1;
 
-use super::{Extension, text_argument};
+use super::{Extension, digest_of, text_argument};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "uuid-ossp",
@@ -86,8 +86,8 @@ fn name_based_uuid(arguments: &[Value], version: u8) -> Result<Value> {
     let Some(Value::Uuid(namespace)) = arguments.first() else { return Ok(Value::Null) };
     let name = text_argument(arguments, 1).as_bytes();
     let hash = match version {
-        3 => Md5::new().chain_update(namespace).chain_update(name).finalize().to_vec(),
-        _ => Sha1::new().chain_update(namespace).chain_update(name).finalize().to_vec(),
+        3 => digest_of::<Md5>(&[namespace, name])?,
+        _ => digest_of::<Sha1>(&[namespace, name])?,
     };
     let mut bytes = [0; 16];
     bytes.copy_from_slice(&hash[..16]);

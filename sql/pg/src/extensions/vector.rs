@@ -208,7 +208,8 @@ impl Precision {
         if list.trim_ascii().is_empty() {
             Ok(Vec::new())
         } else {
-            list.split(',').map(str::trim_ascii).map(element).collect()
+            // One element too many is enough for the error.
+            list.split(',').take(MAX_DIMENSIONS + 1).map(str::trim_ascii).map(element).collect()
         }
     }
 

@@ -57,11 +57,6 @@ enum Implementation {
     Pattern,
     /// A function that takes a `jsonpath`, whose regular expressions [`regex_locale`] adapts to non-ASCII text.
     JsonPath,
-    /// A text search function such as `to_tsvector`. Lower-cases the non-ASCII letters of its arguments, and then calls
-    /// the rupg library's implementation (see [`text_search`]).
-    TextSearch,
-    /// A function that splits a text into text search tokens. Implemented by [`text_search::ts_parse_rows`].
-    TextTokens,
     /// Matches a text against an array of patterns (`ANY` or `ALL`). Implemented by [`patterns::match_array`].
     MatchArray,
     /// Runs a FlareDB function that receives the argument values, their types and the session's settings.
@@ -121,8 +116,6 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (2614, Implementation::Called(super::xpath::exists)),
     (3049, Implementation::Called(super::xpath::exists)),
     (3050, Implementation::Called(super::xpath::exists)),
-    (3715, Implementation::TextTokens),
-    (3716, Implementation::TextTokens),
     (super::float_moments::COMBINE, Implementation::Called(super::float_moments::combine)),
     (NUMBER_INPUT, Implementation::Called(kernels::cast_from_text)),
     (1707, Implementation::Partial(|arguments| numeric::round_or_trunc(arguments, true))),
@@ -230,7 +223,6 @@ fn replacement(function: u32) -> Option<Implementation> {
                 .map(|_| Implementation::SessionRecords)
         })
         .or_else(|| regex_locale::takes_jsonpath(function).then_some(Implementation::JsonPath))
-        .or_else(|| text_search::input_kind(function).map(|_| Implementation::TextSearch))
 }
 
 /// Returns whether the built-in function with this oid matches a pattern by the cases or the classes of letters.
@@ -547,8 +539,6 @@ pub(crate) fn call(
                 _ => collator.initcap(text)?,
             })
         }
-        Some(Implementation::TextSearch) => super::text_search::call(oid, call, arguments)?,
-        Some(Implementation::TextTokens) => return text_search::ts_parse_rows(oid, call, arguments),
         Some(Implementation::JsonPath) => {
             return call_native(oid, call, &regex_locale::expand_jsonpath_arguments(arguments)?);
         }
@@ -602,8 +592,6 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
         | Implementation::Partial(_)
         | Implementation::Pattern
         | Implementation::JsonPath
-        | Implementation::TextSearch
-        | Implementation::TextTokens
         | Implementation::MatchArray
         | Implementation::Called(_)
         | Implementation::Regression

@@ -9,6 +9,7 @@ use rupg_types::{Array, Value, oid};
 
 use crate::{
     extensions::{NativeFunction, int_argument, text_argument},
+    interrupt,
     kernel::{
         base_type::{BaseType, Cast, find_through_arrays, find_through_domains},
         below_domains, element_type, forms,
@@ -94,7 +95,10 @@ pub(super) fn key_type(type_oid: u32) -> u32 {
 
 fn argument_sort_key(call: &Call<'_>, arguments: &[Value], at: usize) -> Result<Value> {
     let mut value = value_at(arguments, at);
-    let sort_key = |base: &BaseType, text: &str| Ok(Some(Value::Text((base.sort_key)(text)?)));
+    let sort_key = |base: &BaseType, text: &str| {
+        interrupt::step(text.len())?;
+        Ok(Some(Value::Text((base.sort_key)(text)?)))
+    };
     forms::transform_each(argument_type(call, at), &mut value, &sort_key, key_type)?;
     Ok(value)
 }
@@ -148,6 +152,7 @@ fn to_json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// value.
 pub(crate) fn with_json_casts(type_oid: u32, mut value: Value) -> Result<(u32, Value)> {
     let cast = |base: &BaseType, text: &str| {
+        interrupt::step(text.len())?;
         base.casts_to.iter().find(|(to, _)| *to == oid::JSON).map(|(_, cast)| cast(&Value::text(text))).transpose()
     };
     forms::transform_each(type_oid, &mut value, &cast, json_type)?;
@@ -157,6 +162,7 @@ pub(crate) fn with_json_casts(type_oid: u32, mut value: Value) -> Result<(u32, V
 fn fold_non_ascii(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut value = value_at(arguments, 0);
     let fold = |base: &BaseType, text: &str| {
+        interrupt::step(text.len())?;
         let lower = (base.sort_key)(text)?;
         let letters = text
             .chars()

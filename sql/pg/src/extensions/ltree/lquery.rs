@@ -3,6 +3,10 @@
 use rupg_common::{Error, Result, SqlState};
 
 use super::word::{LabelPattern, MAX_LEVELS, Scanner};
+use crate::interrupt;
+
+/// The most alternatives between two dots, as in PostgreSQL.
+const MAX_ALTERNATIVES: usize = 65_535;
 
 /// A parsed `lquery`.
 pub(super) struct PathPattern<'a>(Vec<PatternLevel<'a>>);
@@ -37,16 +41,17 @@ impl<'a> PathPattern<'a> {
     }
 
     /// Returns whether the pattern matches the whole path. Takes time proportional to the product of their lengths.
-    pub(super) fn matches(&self, path: &[&str]) -> bool {
+    pub(super) fn matches(&self, path: &[&str]) -> Result<bool> {
         // The numbers of leading labels that the items so far can consume, in ascending order.
         let mut reached = vec![0];
         for item in &self.0 {
             let (least, most) = item.bounds();
             let mut next = Vec::<usize>::new();
             let mut matched_until = 0;
+            interrupt::step(1 + reached.len())?;
             for start in reached {
                 matched_until = start.max(matched_until);
-                while matched_until < start + most && path.get(matched_until).is_some_and(|label| item.accepts(label)) {
+                while matched_until < path.len().min(start + most) && item.accepts(path[matched_until])? {
                     matched_until += 1;
                 }
                 let first = next.last().map_or(0, |last| last + 1).max(start + least);
@@ -54,7 +59,7 @@ impl<'a> PathPattern<'a> {
             }
             reached = next;
         }
-        reached.last() == Some(&path.len())
+        Ok(reached.last() == Some(&path.len()))
     }
 }
 
@@ -69,6 +74,11 @@ impl<'a> PatternLevel<'a> {
             }
             item.alternatives.push(scanner.read_label_pattern()?);
             while scanner.accept('|') {
+                if item.alternatives.len() == MAX_ALTERNATIVES {
+                    let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "lquery level has too many variants");
+                    return Err(error
+                        .with_detail(format!("Number of variants exceeds the maximum allowed ({MAX_ALTERNATIVES}).")));
+                }
                 item.alternatives.push(scanner.read_label_pattern()?);
             }
         }
@@ -100,8 +110,9 @@ impl<'a> PatternLevel<'a> {
         self.quantifier.unwrap_or(if self.alternatives.is_empty() { (0, MAX_LEVELS) } else { (1, 1) })
     }
 
-    fn accepts(&self, label: &str) -> bool {
-        self.alternatives.is_empty() || self.alternatives.iter().any(|word| word.matches(label)) != self.is_negated
+    fn accepts(&self, label: &str) -> Result<bool> {
+        interrupt::step(1)?;
+        Ok(self.alternatives.is_empty() || LabelPattern::any_matches(&self.alternatives, &[label])? != self.is_negated)
     }
 
     fn output(&self) -> String {
@@ -141,8 +152,8 @@ mod tests {
     fn many_stars_need_no_backtracking() {
         let pattern = format!("{}b", "*.a.".repeat(50));
         let mut path = vec!["a"; 200];
-        assert!(!PathPattern::parse(&pattern).unwrap().matches(&path));
+        assert!(!PathPattern::parse(&pattern).unwrap().matches(&path).unwrap());
         path.push("b");
-        assert!(PathPattern::parse(&pattern).unwrap().matches(&path));
+        assert!(PathPattern::parse(&pattern).unwrap().matches(&path).unwrap());
     }
 }

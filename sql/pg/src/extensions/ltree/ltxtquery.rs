@@ -3,6 +3,7 @@
 use rupg_common::{Error, Result, SqlState};
 
 use super::word::{LabelPattern, Scanner, is_label_letter};
+use crate::interrupt;
 
 /// The maximum nesting of parentheses and negations. It bounds the parser's recursion.
 const MAX_DEPTH: usize = 256;
@@ -42,6 +43,7 @@ pub(super) fn input(text: &str) -> Result<String> {
                 format!("{left} {} {right}", if matches!(term, Term::And) { '&' } else { '|' })
             }
         };
+        interrupt::allocate(text.len())?;
         stack.push((text, term));
     }
 
@@ -103,18 +105,19 @@ impl<'a> TextQuery<'a> {
         Ok(())
     }
 
-    pub(super) fn matches(&self, path: &[&str]) -> bool {
+    pub(super) fn matches(&self, path: &[&str]) -> Result<bool> {
         let mut stack = Vec::new();
         for term in &self.0 {
+            interrupt::step(1)?;
             let mut operand = || stack.pop() == Some(true);
             let truth = match term {
-                Term::Word(word) => path.iter().any(|label| word.matches(label)),
+                Term::Word(word) => LabelPattern::any_matches(&[*word], path)?,
                 Term::Not => !operand(),
                 Term::And => [operand(), operand()] == [true, true],
                 Term::Or => [operand(), operand()] != [false, false],
             };
             stack.push(truth);
         }
-        stack.pop() == Some(true)
+        Ok(stack.pop() == Some(true))
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use rupg_common::{Error, Result, SqlState};
 
-use crate::extensions::citext::fold_letter;
+use crate::{extensions::citext::fold_letter, interrupt};
 
 /// The maximum number of labels in a path, and of items in a path pattern.
 pub(super) const MAX_LEVELS: usize = 65_535;
@@ -29,7 +29,20 @@ pub(super) struct LabelPattern<'a> {
 }
 
 impl LabelPattern<'_> {
-    pub(super) fn matches(&self, label: &str) -> bool {
+    /// Returns whether one of the patterns matches one of the labels. Fails only if the statement is interrupted.
+    pub(super) fn any_matches(patterns: &[Self], labels: &[&str]) -> Result<bool> {
+        for pattern in patterns {
+            for label in labels {
+                interrupt::step(if pattern.by_parts { pattern.text.len() * label.len() } else { pattern.text.len() })?;
+                if pattern.matches(label) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    fn matches(&self, label: &str) -> bool {
         fn parts(text: &str) -> impl Iterator<Item = &str> {
             text.split('_').filter(|part| !part.is_empty())
         }
@@ -112,6 +125,7 @@ impl<'a> Scanner<'a> {
     /// Consumes a label. Fails with 42601 if there is none, and with 42622 if it is too long.
     pub(super) fn read_label(&mut self) -> Result<&'a str> {
         let label = self.take_while(is_label_letter);
+        interrupt::step(1 + label.len())?;
         match label.chars().count() {
             0 => Err(self.syntax_error()),
             length if length <= MAX_LABEL => Ok(label),

@@ -5,17 +5,23 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Record, Value, oid};
 
 use super::cipher::crypto_error;
-use crate::extensions::{bytes_argument, invalid_parameter_error, make_array, text_argument};
+use crate::{
+    extensions::{bytes_argument, each_piece, invalid_parameter_error, make_array, text_argument},
+    interrupt,
+};
 
 /// The number of bytes that one line of 76 characters encodes.
 const LINE_BYTES: usize = 57;
 
 /// Computes the CRC-24 of RFC 4880, section 6.1.
-fn checksum(data: &[u8]) -> [u8; 3] {
+fn checksum(data: &[u8]) -> Result<[u8; 3]> {
     let shift = |sum: u32, _| if sum & 0x80_0000 == 0 { sum << 1 } else { (sum << 1) ^ 0x186_4cfb };
-    let sum = data.iter().fold(0xb7_04ce_u32, |sum, byte| (0..8).fold(sum ^ (u32::from(*byte) << 16), shift));
+    let mut sum = 0xb7_04ce_u32;
+    each_piece(data, |piece| {
+        sum = piece.iter().fold(sum, |sum, byte| (0..8).fold(sum ^ (u32::from(*byte) << 16), shift));
+    })?;
     let [_, high, middle, low] = sum.to_be_bytes();
-    [high, middle, low]
+    Ok([high, middle, low])
 }
 
 /// Returns the validated keys or values of armor headers. `description` is "key" or "value".
@@ -56,8 +62,11 @@ pub(super) fn armor(arguments: &[Value]) -> Result<Value> {
     let mut lines = vec!["-----BEGIN PGP MESSAGE-----".to_owned()];
     lines.extend(keys.iter().zip(values).map(|(key, value)| format!("{key}: {value}")));
     lines.push(String::new());
-    lines.extend(data.chunks(LINE_BYTES).map(|line| STANDARD.encode(line)));
-    lines.push(format!("={}\n-----END PGP MESSAGE-----\n", STANDARD.encode(checksum(data))));
+    for line in data.chunks(LINE_BYTES) {
+        interrupt::step(line.len())?;
+        lines.push(STANDARD.encode(line));
+    }
+    lines.push(format!("={}\n-----END PGP MESSAGE-----\n", STANDARD.encode(checksum(data)?)));
     Ok(Value::Text(lines.join("\n")))
 }
 
@@ -67,6 +76,8 @@ fn corrupt_armor_error() -> Error {
 
 /// Returns the header lines and the body lines of the first armored block in a text.
 fn split_armor(armored: &str) -> Result<(Vec<&str>, Vec<&str>)> {
+    // The list of the lines doubles, and is copied.
+    interrupt::allocate(3 * armored.matches('\n').count() * size_of::<&str>())?;
     let is_border = |line: &str, word: &str| line.strip_prefix(word).is_some_and(|rest| rest.ends_with("-----"));
     let lines = Vec::from_iter(armored.lines().skip_while(|line| !is_border(line, "-----BEGIN")).skip(1));
     let end = lines.iter().position(|line| is_border(line, "-----END")).ok_or_else(corrupt_armor_error)?;
@@ -81,7 +92,7 @@ pub(super) fn dearmor(arguments: &[Value]) -> Result<Value> {
     );
     let (data, sum) = body.rsplit_once('=').ok_or_else(corrupt_armor_error)?;
     match (STANDARD.decode(data), STANDARD.decode(sum)) {
-        (Ok(data), Ok(sum)) if sum == checksum(&data) => Ok(Value::Bytea(data)),
+        (Ok(data), Ok(sum)) if sum == checksum(&data)? => Ok(Value::Bytea(data)),
         _ => Err(corrupt_armor_error()),
     }
 }
@@ -89,6 +100,7 @@ pub(super) fn dearmor(arguments: &[Value]) -> Result<Value> {
 /// Implements `pgp_armor_headers`.
 pub(super) fn headers(arguments: &[Value]) -> Result<Value> {
     let row = |line: &str| -> Result<Value> {
+        interrupt::allocate(8 * size_of::<Value>())?;
         let (key, value) = line.split_once(": ").ok_or_else(corrupt_armor_error)?;
         Ok(Value::Record(Box::new(Record::new(vec![oid::TEXT; 2], vec![Value::text(key), Value::text(value)]))))
     };

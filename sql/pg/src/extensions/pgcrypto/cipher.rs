@@ -10,7 +10,13 @@ use des::{Des, TdesEde3};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
-use crate::extensions::{bytes_argument, invalid_parameter_error, text_argument};
+use crate::{
+    extensions::{bytes_argument, invalid_parameter_error, text_argument},
+    interrupt,
+};
+
+/// The slowest cipher takes so many steps for a block.
+const STEPS_PER_BLOCK: usize = 64;
 
 /// Returns the error 39000, with which pgcrypto reports bad keys and data.
 pub(super) fn crypto_error(message: impl Into<String>) -> Error {
@@ -83,9 +89,10 @@ impl Cipher {
     }
 
     /// Applies cipher feedback mode in place. The data may have any length.
-    pub(super) fn apply_cfb(&self, direction: Direction, iv: &[u8], data: &mut [u8]) {
+    pub(super) fn apply_cfb(&self, direction: Direction, iv: &[u8], data: &mut [u8]) -> Result<()> {
         let mut feedback = pad_or_truncate(iv, self.block_bytes);
         for block in data.chunks_mut(self.block_bytes) {
+            interrupt::step(STEPS_PER_BLOCK)?;
             (self.block_function)(Direction::Encrypt, &mut feedback);
             for (byte, stream) in block.iter_mut().zip(&mut feedback) {
                 let output = *byte ^ *stream;
@@ -93,12 +100,14 @@ impl Cipher {
                 *byte = output;
             }
         }
+        Ok(())
     }
 
     /// Applies cipher block chaining to whole blocks in place, or electronic codebook mode if there is no `iv`.
-    fn apply_cbc_or_ecb(&self, direction: Direction, iv: Option<&[u8]>, data: &mut [u8]) {
+    fn apply_cbc_or_ecb(&self, direction: Direction, iv: Option<&[u8]>, data: &mut [u8]) -> Result<()> {
         let mut previous = iv.map(|iv| pad_or_truncate(iv, self.block_bytes));
         for block in data.chunks_exact_mut(self.block_bytes) {
+            interrupt::step(STEPS_PER_BLOCK)?;
             match (&mut previous, direction) {
                 (None, _) => (self.block_function)(direction, block),
                 (Some(previous), Direction::Encrypt) => {
@@ -114,6 +123,7 @@ impl Cipher {
                 }
             }
         }
+        Ok(())
     }
 }
 
@@ -157,7 +167,7 @@ pub(super) fn encrypt_or_decrypt(function: &str, direction: Direction, arguments
         _ => return Err(invalid_parameter_error(format!("Cannot use \"{spec}\": No such cipher algorithm"))),
     };
     if mode == "cfb" {
-        cipher.apply_cfb(direction, iv, &mut data);
+        cipher.apply_cfb(direction, iv, &mut data)?;
         return Ok(Value::Bytea(data));
     }
 
@@ -174,7 +184,7 @@ pub(super) fn encrypt_or_decrypt(function: &str, direction: Direction, arguments
         return Err(failed());
     }
 
-    cipher.apply_cbc_or_ecb(direction, (mode == "cbc").then_some(iv), &mut data);
+    cipher.apply_cbc_or_ecb(direction, (mode == "cbc").then_some(iv), &mut data)?;
 
     if is_padded && !encrypts {
         let last = data.last().copied().filter(|last| (1..=size).contains(&usize::from(*last))).ok_or_else(failed)?;
@@ -192,7 +202,7 @@ mod tests {
     #[test]
     fn blowfish_agrees_with_its_published_test_vector() {
         let mut block = [0; 8];
-        Cipher::blowfish(&[0]).unwrap().apply_cbc_or_ecb(Direction::Encrypt, None, &mut block);
+        Cipher::blowfish(&[0]).unwrap().apply_cbc_or_ecb(Direction::Encrypt, None, &mut block).unwrap();
         assert_eq!(u64::from_be_bytes(block), 0x4ef9_9745_6198_dd78);
     }
 }

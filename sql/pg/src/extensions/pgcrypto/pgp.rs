@@ -5,16 +5,20 @@
 //! ```
 
 use md5::{Digest, Md5};
-use miniz_oxide::{deflate, inflate};
+use miniz_oxide::DataFormat;
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_types::Value;
 use sha1::Sha1;
 use sha2::{Sha256, Sha384, Sha512};
 
-use super::cipher::{Cipher, Direction, crypto_error};
+use super::{
+    cipher::{Cipher, Direction, crypto_error},
+    compression::{compress, decompress},
+};
 use crate::{
-    extensions::{bytes_argument, text_argument},
+    extensions::{PIECE_BYTES, bytes_argument, digest_of, each_piece, text_argument},
+    interrupt,
     parse::parsed::not_yet,
 };
 
@@ -132,22 +136,22 @@ fn s2k_byte_count(code: u8) -> usize {
 }
 
 /// Hashes `count` bytes of the repeated `seed`, with one more leading zero for each further block of the key.
-fn derive_key<D: Digest>(seed: &[u8], count: usize, length: usize) -> Vec<u8> {
+fn derive_key<D: Digest>(seed: &[u8], count: usize, length: usize) -> Result<Vec<u8>> {
     let mut key = Vec::new();
     let mut zeros = Vec::new();
-    let run = seed.repeat(1 + 4096 / seed.len().max(1));
+    let run = seed.repeat(1 + PIECE_BYTES / seed.len().max(1));
     while key.len() < length {
         let mut digest = D::new();
         digest.update(&zeros);
         for offset in (0..count).step_by(run.len().max(1)) {
-            digest.update(&run[..run.len().min(count - offset)]);
+            each_piece(&run[..run.len().min(count - offset)], |piece| digest.update(piece))?;
         }
         key.extend_from_slice(&digest.finalize());
         zeros.push(0_u8);
     }
 
     key.truncate(length);
-    key
+    Ok(key)
 }
 
 fn take<'a>(input: &mut &'a [u8], count: usize) -> Result<&'a [u8]> {
@@ -176,7 +180,7 @@ fn password_key(packet: &mut &[u8], password: &[u8]) -> Result<(u8, Vec<u8>)> {
 
     let seed = [take(packet, if mode == 0 { 0 } else { 8 })?, password].concat();
     let count = if mode == 3 { s2k_byte_count(read_byte(packet)?).max(seed.len()) } else { seed.len() };
-    let derive: fn(&[u8], usize, usize) -> Vec<u8> = match digest {
+    let derive = match digest {
         1 => derive_key::<Md5>,
         2 => derive_key::<Sha1>,
         8 => derive_key::<Sha256>,
@@ -184,7 +188,7 @@ fn password_key(packet: &mut &[u8], password: &[u8]) -> Result<(u8, Vec<u8>)> {
         10 => derive_key::<Sha512>,
         _ => return Err(crypto_error("Unsupported digest algorithm")),
     };
-    Ok((cipher, derive(&seed, count, key_length(cipher)?)))
+    Ok((cipher, derive(&seed, count, key_length(cipher)?)?))
 }
 
 /// Frames a packet in the new format (section 4.2.2).
@@ -199,6 +203,7 @@ fn write_packet(tag: u8, body: &[u8]) -> Vec<u8> {
 
 /// Reads a packet in the old or the new format, and returns its tag and body.
 fn read_packet(input: &mut &[u8]) -> Result<(u8, Vec<u8>)> {
+    interrupt::step(1)?;
     let header = read_byte(input)?;
     if header >> 6 == 0b10 {
         let length = if header & 3 == 3 { input.len() } else { read_number(input, 1 << (header & 3))? };
@@ -217,6 +222,7 @@ fn read_packet(input: &mut &[u8]) -> Result<(u8, Vec<u8>)> {
             255 => (read_number(input, 4)?, false),
             first => (1 << (first & 31), true),
         };
+        interrupt::step(1)?;
         body.extend_from_slice(take(input, length)?);
         if !is_partial {
             return Ok((header & 63, body));
@@ -226,11 +232,11 @@ fn read_packet(input: &mut &[u8]) -> Result<(u8, Vec<u8>)> {
 
 /// Applies the cipher as the packet without a modification detection code requires: the feedback restarts after the
 /// prefix, which `data` must contain (section 13.9).
-fn apply_resync_cfb(cipher: &Cipher, direction: Direction, data: &mut [u8]) {
+fn apply_resync_cfb(cipher: &Cipher, direction: Direction, data: &mut [u8]) -> Result<()> {
     let (prefix, rest) = data.split_at_mut(cipher.block_bytes + 2);
     let before = prefix.to_vec();
-    cipher.apply_cfb(direction, &[], prefix);
-    cipher.apply_cfb(direction, if direction == Direction::Encrypt { &prefix[2..] } else { &before[2..] }, rest);
+    cipher.apply_cfb(direction, &[], prefix)?;
+    cipher.apply_cfb(direction, if direction == Direction::Encrypt { &prefix[2..] } else { &before[2..] }, rest)
 }
 
 /// Returns the literal packet for the first argument, inside a compressed packet if the options ask for one.
@@ -250,8 +256,8 @@ fn plaintext_packet(call: &Call<'_>, arguments: &[Value], is_text: bool, options
 
     let compressed = match (options.compression, options.compression_level) {
         (0, _) | (_, 0) => return Ok(literal),
-        (1, level) => deflate::compress_to_vec(&literal, level),
-        (2, level) => deflate::compress_to_vec_zlib(&literal, level),
+        (1, level) => compress(&literal, DataFormat::Raw, level)?,
+        (2, level) => compress(&literal, DataFormat::Zlib, level)?,
         _ => return Err(crypto_error("Unsupported compression algorithm")),
     };
     Ok(write_packet(COMPRESSED, &[&[options.compression][..], &compressed[..]].concat()))
@@ -274,7 +280,7 @@ pub(super) fn encrypt(call: &Call<'_>, arguments: &[Value], is_text: bool) -> Re
     if options.has_session_key {
         let session_key = random_bytes(call, key_length(options.cipher)?);
         let mut wrapped = [&[options.cipher][..], &session_key[..]].concat();
-        cipher_of(key_cipher, &key)?.apply_cfb(Direction::Encrypt, &[], &mut wrapped);
+        cipher_of(key_cipher, &key)?.apply_cfb(Direction::Encrypt, &[], &mut wrapped)?;
         head.extend(wrapped);
         key = session_key;
     }
@@ -286,13 +292,13 @@ pub(super) fn encrypt(call: &Call<'_>, arguments: &[Value], is_text: bool) -> Re
     body.extend(plaintext_packet(call, arguments, is_text, &options)?);
 
     let encrypted = if options.omits_code {
-        apply_resync_cfb(&cipher, Direction::Encrypt, &mut body);
+        apply_resync_cfb(&cipher, Direction::Encrypt, &mut body)?;
         write_packet(ENCRYPTED, &body)
     } else {
         body.extend(CODE_HEADER);
-        let code = Sha1::digest(&body);
+        let code = digest_of::<Sha1>(&[&body])?;
         body.extend_from_slice(&code);
-        cipher.apply_cfb(Direction::Encrypt, &[], &mut body);
+        cipher.apply_cfb(Direction::Encrypt, &[], &mut body)?;
         write_packet(PROTECTED, &[&[1][..], &body[..]].concat())
     };
     Ok(Value::Bytea([write_packet(SESSION_KEY, &head), encrypted].concat()))
@@ -303,7 +309,7 @@ fn data_cipher(mut packet: &[u8], password: &[u8]) -> Result<Cipher> {
     let (number, key) = password_key(&mut packet, password)?;
     let cipher = cipher_of(number, &key)?;
     let mut wrapped = packet.to_vec();
-    cipher.apply_cfb(Direction::Decrypt, &[], &mut wrapped);
+    cipher.apply_cfb(Direction::Decrypt, &[], &mut wrapped)?;
     match wrapped.split_first() {
         None => Ok(cipher),
         Some((number, key)) if key_length(*number).is_ok_and(|length| length == key.len()) => cipher_of(*number, key),
@@ -315,13 +321,14 @@ fn data_cipher(mut packet: &[u8], password: &[u8]) -> Result<Cipher> {
 fn decrypt_packet(cipher: &Cipher, tag: u8, mut body: Vec<u8>) -> Result<Vec<u8>> {
     let size = cipher.block_bytes;
     if tag == PROTECTED && body.len() > size + 2 + CODE_BYTES && body.remove(0) == 1 {
-        cipher.apply_cfb(Direction::Decrypt, &[], &mut body);
+        cipher.apply_cfb(Direction::Decrypt, &[], &mut body)?;
         let code = body.split_off(body.len() - (CODE_BYTES - CODE_HEADER.len()));
-        if Sha1::digest(&body)[..] != code[..] || body.split_off(body.len() - CODE_HEADER.len()) != CODE_HEADER {
+        if digest_of::<Sha1>(&[&body])?[..] != code[..] || body.split_off(body.len() - CODE_HEADER.len()) != CODE_HEADER
+        {
             return Err(corrupt_data_error());
         }
     } else if tag == ENCRYPTED && body.len() > size + 2 {
-        apply_resync_cfb(cipher, Direction::Decrypt, &mut body);
+        apply_resync_cfb(cipher, Direction::Decrypt, &mut body)?;
     } else {
         return Err(corrupt_data_error());
     }
@@ -332,30 +339,23 @@ fn decrypt_packet(cipher: &Cipher, tag: u8, mut body: Vec<u8>) -> Result<Vec<u8>
     Ok(body.split_off(size + 2))
 }
 
-/// Returns the packets in the body of a compressed packet. Fails with 54000 if they inflate beyond `max_bytes`.
-fn inflate_packets(body: &[u8], max_bytes: usize) -> Result<Vec<u8>> {
-    let inflated = match body.split_first() {
+/// Returns the packets in the body of a compressed packet.
+fn inflate_packets(body: &[u8]) -> Result<Vec<u8>> {
+    match body.split_first() {
         Some((0, data)) => Ok(data.to_vec()),
-        Some((1, data)) => inflate::decompress_to_vec_with_limit(data, max_bytes),
-        Some((2, data)) => inflate::decompress_to_vec_zlib_with_limit(data, max_bytes),
-        Some((3, _)) => return Err(crypto_error("Unsupported compression algorithm")),
-        _ => return Err(corrupt_data_error()),
-    };
-
-    inflated.map_err(|error| {
-        if error.status != inflate::TINFLStatus::HasMoreOutput {
-            return corrupt_data_error();
-        }
-        let message = format!("a compressed PGP message has more than {max_bytes} bytes");
-        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-    })
+        Some((1, data)) => decompress(data, DataFormat::Raw, MAX_INFLATED_BYTES),
+        Some((2, data)) => decompress(data, DataFormat::Zlib, MAX_INFLATED_BYTES),
+        Some((3, _)) => Err(crypto_error("Unsupported compression algorithm")),
+        _ => Err(corrupt_data_error()),
+    }
 }
 
 /// Returns the format letter and the data of the literal packet in `packets`, which may be compressed once.
 fn read_literal_packet(mut packets: &[u8]) -> Result<(u8, Vec<u8>)> {
     let (mut tag, mut body) = read_packet(&mut packets)?;
     if tag == COMPRESSED {
-        let inflated = inflate_packets(&body, MAX_INFLATED_BYTES)?;
+        let inflated = inflate_packets(&body)?;
+        interrupt::allocate(2 * inflated.len())?;
         (tag, body) = read_packet(&mut inflated.as_slice())?;
     }
 
@@ -403,20 +403,4 @@ pub(super) fn decrypt(arguments: &[Value], is_text: bool) -> Result<Value> {
     let not_text = || Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"");
     let text = String::from_utf8(data).ok().filter(|text| !text.contains('\0')).ok_or_else(not_text)?;
     Ok(Value::Text(if options.converts_line_ends { text.replace("\r\n", "\n") } else { text }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_packet_inflates_up_to_the_limit() {
-        let packets = vec![7_u8; 10_000];
-        let zip = [vec![1], deflate::compress_to_vec(&packets, 6)].concat();
-        let zlib = [vec![2], deflate::compress_to_vec_zlib(&packets, 6)].concat();
-        for body in [zip, zlib] {
-            assert_eq!(inflate_packets(&body, 10_000).unwrap(), packets);
-            assert_eq!(inflate_packets(&body, 9_999).unwrap_err().state().as_str(), "54000");
-        }
-    }
 }

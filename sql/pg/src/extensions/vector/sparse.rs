@@ -11,6 +11,7 @@ use crate::extensions::{
     cube::push_sparse_key,
     text_argument,
 };
+use crate::interrupt;
 
 pub(super) const TYPE: BaseType = BaseType {
     name: "sparsevec",
@@ -111,7 +112,9 @@ impl SparseVector {
         };
 
         let pairs = list.split(',').filter(|_| !list.trim_ascii().is_empty());
-        let elements = pairs.map(element).collect::<Result<Vec<_>>>()?;
+        let elements = pairs
+            .map(|pair| interrupt::allocate(2 * size_of::<(i64, f32)>()).and_then(|()| element(pair)))
+            .collect::<Result<Vec<_>>>()?;
         let dimensions = rest.trim_ascii().strip_prefix('/').and_then(parse_integer).ok_or_else(malformed)?;
         SparseVector::new(dimensions, elements)
     }
@@ -183,6 +186,7 @@ pub(in crate::extensions) fn cast(from: u32, to: u32, text: &str) -> Option<Resu
         (None, Some(dense)) if is_sparse(from) => Some(SparseVector::parse(text).and_then(|sparse| {
             // One dimension too many is enough for the error.
             let positions = 0..sparse.dimensions.min(super::MAX_DIMENSIONS as u32 + 1);
+            interrupt::allocate(positions.len() * super::ELEMENT_TEXT_BYTES)?;
             dense.output(&Vec::from_iter(positions.map(|at| sparse.elements.get(&at).copied().unwrap_or(0.0))))
         })),
         _ => None,
