@@ -80,12 +80,15 @@ fn count(steps: usize, bytes: usize) -> Result<()> {
     Ok(())
 }
 
-/// Like [`allocate`], but always asks the statement.
+/// Like [`allocate`], but always asks the statement. After a failure the next step asks again, so a fast path may drop the
+/// error and leave the call to a kernel.
 #[cold]
 pub(crate) fn check_allocation(bytes: usize) -> Result<()> {
-    UNCHECKED_STEPS.set(0);
     // No node has more, and the accounts compute with signed numbers.
     let bytes = bytes.min(1 << 56);
     let local = CHECK.with_borrow_mut(|check| check.as_mut().map(|check| check(bytes)));
-    local.unwrap_or_else(|| STATEMENT_CHECK.get().map_or(Ok(()), |check| check(bytes)))
+    let outcome = local.unwrap_or_else(|| STATEMENT_CHECK.get().map_or(Ok(()), |check| check(bytes)));
+
+    UNCHECKED_STEPS.set(if outcome.is_ok() { 0 } else { STEPS_PER_CHECK });
+    outcome
 }
