@@ -34,6 +34,8 @@ pub struct Analyzer<'a> {
     pub(crate) remote_columns: Option<Vec<pg::tree::Column>>,
     /// Whether a finished expression has had a value of the type `tid`.
     pub(crate) has_met_tid: bool,
+    /// The number of nested views whose queries are put in.
+    pub(crate) view_levels: usize,
     nesting: usize,
 }
 
@@ -128,6 +130,7 @@ impl<'a> Analyzer<'a> {
             untyped_parameters: Vec::new(),
             remote_columns: None,
             has_met_tid: false,
+            view_levels: usize::MAX,
             nesting: 0,
         };
         analyzer.source.path = analyzer.path_of(&session.schemas);
@@ -152,6 +155,12 @@ impl<'a> Analyzer<'a> {
     pub fn with_transition_tables(mut self, tables: Vec<(String, u32)>) -> Self {
         self.source.transition_tables = tables;
         self
+    }
+
+    /// Puts in a row of NULLs for each view that lies below `levels` others. The statement is then only good for checks.
+    #[must_use]
+    pub fn with_view_levels(self, levels: usize) -> Self {
+        Analyzer { view_levels: levels, ..self }
     }
 
     /// Removes and returns the notices that the analysis has raised.

@@ -28,6 +28,11 @@ impl<K: Hash + Eq, V> AgingCache<K, V> {
         Some(value)
     }
 
+    /// Returns the most recently used value that `is_wanted`, without marking it.
+    pub fn find(&self, is_wanted: impl Fn(&V) -> bool) -> Option<&V> {
+        self.entries.iter().map(|(_, (_, value))| value).find(|value| is_wanted(value))
+    }
+
     /// Inserts an entry. Returns the entry that it has replaced or, if the cache was full, displaced.
     pub fn push(&mut self, key: K, value: V) -> Option<(K, V)> {
         match self.entries.push(key, (self.period, value)) {

@@ -1,7 +1,7 @@
 //! The typed keys and bounds of partitioned tables, and the constraints that follow from them. Pure logic, without I/O.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, LazyLock, Weak},
 };
 
@@ -35,13 +35,25 @@ static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(|| Mutex::new(AgingCache::n
 
 /// The key of a partitioned table, and the bounds of its partitions.
 struct Partitioning {
+    /// The id of the table.
+    table: u32,
     key: PartitionKey,
     order: Arc<PartitionBounds>,
     /// The bound of each of `order.partitions`.
     bounds: Vec<PartitionBound>,
+    /// The stored text of each of those bounds.
+    texts: Vec<String>,
 }
 
 impl Partitioning {
+    /// Returns whether the text of a bound means the same under `key`. The values of a user's type may have changed.
+    fn reads_bounds_like(&self, key: &PartitionKey) -> bool {
+        let types = |key: &PartitionKey| Vec::from_iter(key.parts.iter().map(|part| (part.expr.ty, part.expr.typmod)));
+        self.key.strategy == key.strategy
+            && types(&self.key) == types(key)
+            && !key.parts.iter().any(|part| pg::oids::is_user_defined(part.expr.ty))
+    }
+
     fn bound_of(&self, partition: u32) -> pg::Result<&PartitionBound> {
         let at = self.order.partitions.iter().position(|oid| *oid == partition);
         at.map(|at| &self.bounds[at]).ok_or_else(|| pg::Error::internal("a table is no partition of its parent"))
@@ -73,19 +85,35 @@ impl CatalogSnapshot {
         let runtime = Runtime::for_analysis(&session, &catalog);
         let mut analyzer = Analyzer::new(&catalog, &session);
 
+        // An earlier version of the table has read all bounds but those of the new partitions.
+        let is_earlier = |cached: &Partitioning| cached.table == table.id && cached.reads_bounds_like(&key);
+        let earlier = CACHE.lock().find(|(_, cached)| is_earlier(cached)).map(|(_, cached)| Arc::clone(cached));
+        let mut known_bounds = BTreeMap::new();
+        if let Some(earlier) = &earlier {
+            known_bounds = earlier.order.partitions.iter().zip(earlier.texts.iter().zip(&earlier.bounds)).collect();
+        }
+
         let mut bounds = Vec::new();
+        let mut texts = Vec::new();
         for child in table.family.children.iter().filter(|id| Some(**id) != omitted).filter_map(|id| self.by_id(*id)) {
-            if let Some(partition) = &child.family.partition {
-                bounds.push((child.id, read_bound(&runtime, &key, &partition.bound)?));
-            }
+            let Some(partition) = &child.family.partition else { continue };
+            let bound = match known_bounds.get(&child.id) {
+                Some((text, bound)) if **text == partition.bound => PartitionBound::clone(bound),
+                _ => read_bound(&runtime, &key, &partition.bound)?,
+            };
+            bounds.push((child.id, bound));
+            texts.push(partition.bound.clone());
         }
 
         let keys = key.parts.iter().map(|part| analyzer.finish_expression(part.expr.clone()));
         let keys = keys.collect::<pg::Result<_>>()?;
         let label = analyzer.partition_key_labels(&key, &relation, true)?.join(", ");
         let order = Arc::new(PartitionBounds::new(&*catalog, &key, (keys, label), &bounds)?);
-        let mut by_oid = std::collections::HashMap::<_, _>::from_iter(bounds);
-        Ok(Partitioning { key, bounds: order.partitions.iter().filter_map(|oid| by_oid.remove(oid)).collect(), order })
+
+        let with_texts = bounds.into_iter().zip(texts).map(|((oid, bound), text)| (oid, (bound, text)));
+        let mut by_oid = BTreeMap::from_iter(with_texts);
+        let (bounds, texts) = order.partitions.iter().filter_map(|oid| by_oid.remove(oid)).unzip();
+        Ok(Partitioning { table: table.id, key, order, bounds, texts })
     }
 
     fn partitioning(&self, table: &Table) -> pg::Result<Arc<Partitioning>> {

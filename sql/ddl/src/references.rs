@@ -118,6 +118,12 @@ fn record_table(pending: &mut PendingDdl, old: Option<&Table>, table: &Table) ->
     Ok(())
 }
 
+/// Returns the id and the name of each index of a table, apart from that of its primary key.
+fn secondary_indexes(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
+    let on_columns = table.indexes.iter().map(|index| (index.id, &index.name));
+    on_columns.chain(table.expression_indexes.iter().map(|index| (index.id, &index.name)))
+}
+
 /// Returns the ids of the tables, their indexes, the sequences and the objects that have changed or gone since
 /// `before`.
 fn changed_ids(before: &CatalogSnapshot, pending: &PendingDdl) -> Vec<u32> {
@@ -126,8 +132,11 @@ fn changed_ids(before: &CatalogSnapshot, pending: &PendingDdl) -> Vec<u32> {
     let mut ids = Vec::new();
     for old in tables.filter_map(|table| before.by_id(table.id)) {
         ids.push(old.id);
-        ids.extend(old.indexes.iter().map(|index| index.id));
-        ids.extend(old.expression_indexes.iter().map(|index| index.id));
+
+        // The signature of an index is its schema and its name.
+        let new = pending.catalog.by_id(old.id).filter(|new| new.schema == old.schema);
+        let kept_indexes = BTreeSet::from_iter(new.into_iter().flat_map(|new| secondary_indexes(new)));
+        ids.extend(secondary_indexes(old).filter(|index| !kept_indexes.contains(index)).map(|(id, _)| id));
     }
 
     let sequences = changes.put_sequences.iter().filter(|new| before.sequence(new.id).is_some_and(|old| old != *new));

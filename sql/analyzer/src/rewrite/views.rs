@@ -42,6 +42,15 @@ fn enclose_conditions(relation: &mut Relation) {
     relation.is_barrier = true;
 }
 
+/// Returns a query with the columns of a relation, which reads nothing.
+fn row_of_nulls(relation: &Relation) -> Query {
+    let target = |column: &pg::tree::Column| {
+        let null = Expr::null(column.ty).with_typmod(column.typmod).with_collation(column.collation);
+        Target { name: column.name.clone(), ..pg::tree::target(null) }
+    };
+    Query { targets: relation.columns.iter().map(target).collect(), ..Query::default() }
+}
+
 impl Analyzer<'_> {
     /// Analyses the query of a view. Its relations are checked as the view's owner, unless it has `security_invoker`.
     pub(super) fn stored_view_query(&mut self, view: &Table) -> Result<Option<Query>> {
@@ -109,6 +118,11 @@ impl Analyzer<'_> {
             return Err(recursion_error(&table));
         }
         self.check_unrestricted(&table)?;
+
+        if active.len() >= self.view_levels {
+            query.relations[at].subquery = Some(Box::new(row_of_nulls(&query.relations[at])));
+            return Ok(());
+        }
 
         let Some(mut rows) = self.stored_view_query(&table)? else { return Ok(()) };
         if let Some(mark) = mark {

@@ -76,15 +76,20 @@ impl Protections {
             scope.stamp = Arc::default();
         }
 
-        for role in scope.records.remove(&key).iter().flat_map(|old| old.roles()) {
-            scope.keys_by_role.remove(&role, &key);
-        }
+        let new_roles = record.as_ref().map(|record| record.roles()).unwrap_or_default();
+        let old = match record {
+            Some(record) => scope.records.insert(key, record),
+            None => scope.records.remove(&key),
+        };
 
-        let Some(record) = record else { return };
-        for role in record.roles() {
-            scope.keys_by_role.insert(role, key);
+        // A grant changes one role among many, and each update of the map copies tree nodes.
+        let old_roles = old.map(|old| old.roles()).unwrap_or_default();
+        for role in old_roles.difference(&new_roles) {
+            scope.keys_by_role.remove(role, &key);
         }
-        scope.records.insert(key, record);
+        for role in new_roles.difference(&old_roles) {
+            scope.keys_by_role.insert(*role, key);
+        }
     }
 
     /// Replaces the records of the databases with those of `other`.
@@ -166,12 +171,18 @@ impl Protection {
         let default_acls = self.defaults.iter().map(|default| &default.acl);
         let items = self.acl.iter().chain(self.columns.values()).chain(default_acls).flat_map(|acl| &acl.items);
 
-        let mut roles = BTreeSet::from([self.owner]);
-        roles.extend(items.flat_map(|item| [item.grantee, item.grantor]));
+        let mut roles = vec![self.owner];
+        for item in items {
+            roles.push(item.grantee);
+            // Most grants are the owner's.
+            if item.grantor != self.owner {
+                roles.push(item.grantor);
+            }
+        }
         roles.extend(self.policies.iter().flat_map(|policy| &policy.roles));
         roles.extend(self.defaults.iter().map(|default| default.role));
         roles.retain(|role| *role > super::LAST_SYSTEM_OID);
-        roles
+        BTreeSet::from_iter(roles)
     }
 
     /// Returns the object's ACL and the ACLs of its columns.

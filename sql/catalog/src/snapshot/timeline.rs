@@ -69,8 +69,9 @@ impl TableChanges {
 
 /// Returns whether a column that may have NULLs in the table version `old` has none in `new`.
 fn has_new_not_null(old: &TableDescriptor, new: &TableDescriptor) -> bool {
-    let mut nullable = old.columns.iter().filter(|column| column.nullable);
-    nullable.any(|column| new.columns.iter().any(|later| later.id == column.id && !later.nullable))
+    let not_null_ids =
+        BTreeSet::from_iter(new.columns.iter().filter(|column| !column.nullable).map(|column| column.id));
+    old.columns.iter().any(|column| column.nullable && not_null_ids.contains(&column.id))
 }
 
 impl SchemaTimeline {

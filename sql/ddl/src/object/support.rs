@@ -19,6 +19,10 @@ use pg::{
 };
 use planner::{PlanRequest, advice::Steering};
 
+/// The levels of views that are planned with a new definition. Deeper ones were checked when they were new, and a chain
+/// of views would take quadratic time.
+const CHECKED_VIEW_LEVELS: usize = 6;
+
 /// Fails with the 0A000 that a use of a new definition would give. Other errors are left to the use, as in PostgreSQL:
 /// a privilege or an index may come later.
 pub(crate) fn check(
@@ -99,7 +103,10 @@ impl Checker<'_> {
             (Some(RuleEvent::Insert), _) => format!("INSERT INTO {name} DEFAULT VALUES"),
             (Some(RuleEvent::Delete), _) => format!("DELETE FROM {name}"),
         };
-        self.plan_all(&analyzer::analyze(&super::parse_statement(&text)?, &self.catalog, &[], false, self.session)?)
+
+        let mut analyzer = Analyzer::new(&self.catalog, self.session).with_view_levels(CHECKED_VIEW_LEVELS);
+        let query = analyzer.statement(super::parse_statement(&text)?.node())?;
+        self.plan_all(&analyzer.compile(query)?)
     }
 
     /// Plans each statement of a function, unless their meaning depends on the call.

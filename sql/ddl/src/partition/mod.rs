@@ -11,7 +11,7 @@ mod key;
 pub mod partition_constraint;
 pub mod partition_index;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use analyzer::ddl::{ColumnDefinition, ColumnValue, Constraint, CreateIndex, CreateTable, Position};
 use catalog::{
@@ -177,13 +177,20 @@ fn merge_inherited(
         }
     }
 
+    let inherited_names = BTreeSet::from_iter(all.columns.iter().map(|column| column.name.clone()));
+    let mut declared_names = BTreeSet::new();
     for (declared_position, column) in create.columns.iter().enumerate() {
         let name = &column.name;
-        if create.columns[..declared_position].iter().any(|candidate| candidate.name == *name) {
+        if !declared_names.insert(name) {
             return Err(SqlError::new(
                 SqlState::DUPLICATE_COLUMN,
                 format!("column \"{name}\" specified more than once"),
             ));
+        }
+
+        if !inherited_names.contains(name) {
+            all.columns.push(column.clone());
+            continue;
         }
 
         let inherited_at = all.columns.iter().position(|candidate| candidate.name == *name).filter(|_| !is_partition);
