@@ -1,30 +1,49 @@
 //! Searches among boxes. [`BoxIndex`] finds those that overlap another. [`closest_pair`] finds the closest pair among
 //! two sets of edges: branch and bound over two bounding volume hierarchies.
 
-use rstar::{
-    AABB, RTree,
-    primitives::{GeomWithData, Rectangle},
+use rstar::{AABB, RTree, RTreeObject};
+
+use crate::{
+    Bounds,
+    interrupt::{self, CountedOrder},
 };
 
-use crate::Bounds;
-
 /// Numbered boxes in X and Y.
-pub(crate) struct BoxIndex(RTree<GeomWithData<Rectangle<[f64; 2]>, usize>>);
+pub(crate) struct BoxIndex(RTree<NumberedBox>);
+
+/// The memory that a tree needs for a box while it is built, in bytes.
+const ENTRY_BYTES: usize = 160;
+
+struct NumberedBox {
+    envelope: AABB<[f64; 2]>,
+    number: usize,
+}
+
+impl RTreeObject for NumberedBox {
+    type Envelope = AABB<[f64; 2]>;
+
+    /// The tree calls this for each comparison, also while it is built.
+    fn envelope(&self) -> Self::Envelope {
+        interrupt::step();
+        self.envelope
+    }
+}
 
 impl BoxIndex {
     /// Takes each box with its number.
     pub fn new(boxes: impl Iterator<Item = (usize, Bounds)>) -> Self {
-        let entries = boxes.map(|(number, bounds)| GeomWithData::new(envelope(bounds).into(), number));
-        BoxIndex(RTree::bulk_load(entries.collect()))
+        let entries = Vec::from_iter(boxes.map(|(number, bounds)| NumberedBox { envelope: envelope(bounds), number }));
+        interrupt::allocate(entries.len() * ENTRY_BYTES);
+        BoxIndex(RTree::bulk_load(entries))
     }
 
     pub fn insert(&mut self, number: usize, bounds: Bounds) {
-        self.0.insert(GeomWithData::new(envelope(bounds).into(), number));
+        self.0.insert(NumberedBox { envelope: envelope(bounds), number });
     }
 
     /// Returns the numbers of the boxes that have a point in common with `bounds`, in any order.
     pub fn overlapping(&self, bounds: Bounds) -> impl Iterator<Item = usize> {
-        self.0.locate_in_envelope_intersecting(envelope(bounds)).map(|entry| entry.data)
+        self.0.locate_in_envelope_intersecting(envelope(bounds)).map(|entry| entry.number)
     }
 }
 
@@ -54,9 +73,9 @@ impl<'a> BoxTree<'a> {
         }
 
         let width = |axis: &usize| bounds.max[*axis] - bounds.min[*axis];
-        let axis = (0..3_usize).max_by(|one, other| width(one).total_cmp(&width(other))).unwrap_or(0);
+        let axis = (0..3_usize).max_by(|one, other| width(one).counted_cmp(&width(other))).unwrap_or(0);
         let middle = items.len() / 2;
-        items.select_nth_unstable_by(middle, |one, other| one.0.min[axis].total_cmp(&other.0.min[axis]));
+        items.select_nth_unstable_by(middle, |one, other| one.0.min[axis].counted_cmp(&other.0.min[axis]));
 
         let (low, high) = items.split_at_mut(middle);
         BoxTree { bounds, items: &[], children: vec![BoxTree::new(low, leaf_items), BoxTree::new(high, leaf_items)] }

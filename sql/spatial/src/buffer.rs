@@ -9,7 +9,7 @@ use geo::{Coord, Line};
 use i_overlay::core::fill_rule::FillRule;
 
 use crate::{
-    Geometry, Kind, Position, Result, Shape, check_position_count, invalid,
+    Geometry, Kind, Position, Result, Shape, check_position_count, interrupt, invalid,
     overlay::{Contour, OverlayOperation, contours, overlay_areas},
     planar::{AREA_CROSSING_BYTES, PlanarComponents, check_room_for_noding},
     reference, sphere, unsupported,
@@ -38,7 +38,8 @@ impl BufferRings {
         for ring in rings {
             self.vertex_count += ring.len();
             check_position_count("ST_Buffer", self.vertex_count as f64)?;
-            self.rings.push(ring);
+            interrupt::allocate(size_of_val(&ring[..]));
+            interrupt::push(&mut self.rings, ring);
         }
         Ok(())
     }
@@ -167,12 +168,13 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Ge
         return Err(unsupported("a buffer of segments as short as these"));
     }
 
+    interrupt::allocate(2 * pieces.vertex_count * size_of::<Line>());
     let operands = [contours(&components), pieces.rings];
     let segments = operands.iter().flatten().flat_map(|ring| sides(ring));
     check_room_for_noding(&Vec::from_iter(segments), AREA_CROSSING_BYTES)?;
 
     let operation = if radius < 0.0 { OverlayOperation::Difference } else { OverlayOperation::Union };
-    let polygons = overlay_areas(&operands, operation, FillRule::NonZero, false);
+    let polygons = overlay_areas(&operands, operation, FillRule::NonZero, false)?;
     Ok(geometry.with_flat(Shape::simplest(polygons, Kind::Polygon)))
 }
 

@@ -1,7 +1,9 @@
 //! Cuts shapes at the sides of boxes.
 
 use crate::{
-    Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, construct, invalid,
+    Axes, Bounds, Geometry, Kind, Position, Result, Shape, construct,
+    interrupt::{self, CountedOrder},
+    invalid,
     linework::{check_crossing_count, refuse_ambiguous_polygon},
     overlay::{self, OverlayOperation},
     planar::PlanarComponents,
@@ -113,7 +115,7 @@ pub(crate) fn ring(ring: &[Position], bounds: Bounds) -> Vec<Position> {
 /// Implements `ST_ClipByBox2D`. What only touches the box is left out. Fails if it must cut a geometry with Z,
 /// with an empty point, or with a million crossings. An invalid polygon is repaired where it is cut, and never refused:
 /// PostGIS promises that, and Mapnik relies on it.
-pub fn by_box(geometry: &Geometry, bounds: Bounds, interrupt: Interrupt) -> Result<Geometry> {
+pub fn by_box(geometry: &Geometry, bounds: Bounds) -> Result<Geometry> {
     match geometry.shape.bounds().map(Bounds::rounded) {
         Some(own) if bounds.contains(own) => return Ok(geometry.clone()),
         Some(own) if bounds.overlaps(own, 2) => {}
@@ -135,7 +137,7 @@ pub fn by_box(geometry: &Geometry, bounds: Bounds, interrupt: Interrupt) -> Resu
 
         // The grid of an overlay spans both operands, so a much larger box would make it too coarse for the polygon.
         let Some(window) = polygon.bounds().and_then(|own| own.intersection(bounds)) else { continue };
-        check_crossing_count(&PlanarComponents::of(polygon).segments(), interrupt)?;
+        check_crossing_count(&PlanarComponents::of(polygon).segments())?;
         parts.extend(intersection(polygon, window)?.parts().into_iter().cloned());
     }
     parts.retain(|part| part.dimension() == 2 && !part.is_empty());
@@ -151,7 +153,7 @@ fn intersection(shape: &Shape, bounds: Bounds) -> Result<Shape> {
 /// Implements `ST_Subdivide`: halves the parts of the greatest dimension until each has at most `max_vertices`. Fails
 /// for fewer than 5, and if it must cut a geometry with Z, a line with a million crossings, or a polygon without a
 /// definite inside.
-pub fn subdivide(geometry: &Geometry, max_vertices: i32, interrupt: Interrupt) -> Result<Vec<Geometry>> {
+pub fn subdivide(geometry: &Geometry, max_vertices: i32) -> Result<Vec<Geometry>> {
     if geometry.shape.is_empty() {
         return Ok(Vec::new());
     }
@@ -163,7 +165,7 @@ pub fn subdivide(geometry: &Geometry, max_vertices: i32, interrupt: Interrupt) -
     let mut pieces = Vec::new();
     let mut pending = vec![(geometry.shape.clone(), 0)];
     while let Some((shape, halvings)) = pending.pop() {
-        interrupt()?;
+        interrupt::step();
         let Some(bounds) = shape.bounds() else { continue };
         let is_one_place = bounds.min[..2] == bounds.max[..2];
 
@@ -178,10 +180,10 @@ pub fn subdivide(geometry: &Geometry, max_vertices: i32, interrupt: Interrupt) -
             _ if geometry.axes.has_z => return Err(unsupported("ST_Subdivide of a geometry with Z")),
             _ => {
                 if halvings == 0 && dimension == 2 {
-                    refuse_ambiguous_polygon("ST_Subdivide", &shape, interrupt)?;
+                    refuse_ambiguous_polygon("ST_Subdivide", &shape)?;
                 }
                 if halvings == 0 && dimension > 0 {
-                    check_crossing_count(&PlanarComponents::of(&shape).segments(), interrupt)?;
+                    check_crossing_count(&PlanarComponents::of(&shape).segments())?;
                 }
                 for half in halves(&shape, bounds).into_iter().rev() {
                     let mut piece = intersection(&shape, half)?;
@@ -205,13 +207,13 @@ fn halves(shape: &Shape, bounds: Bounds) -> [Bounds; 2] {
         // If the holes have most vertices, the cut opens the largest of them.
         Shape::Polygon(rings) if shape.positions().count() >= 2 * rings[0].len() => {
             let area = |ring: &[Position]| construct::signed_area(ring).abs();
-            rings[1..].iter().max_by(|one, other| area(one).total_cmp(&area(other)))
+            rings[1..].iter().max_by(|one, other| area(one).counted_cmp(&area(other)))
         }
         Shape::Polygon(rings) => rings.first(),
         _ => None,
     };
     let coordinates = ring.into_iter().flatten().map(|at| [at.x, at.y][axis]);
-    let nearest = coordinates.min_by(|one, other| (one - middle).abs().total_cmp(&(other - middle).abs()));
+    let nearest = coordinates.min_by(|one, other| (one - middle).abs().counted_cmp(&(other - middle).abs()));
     let is_inside = |cut: &f64| bounds.min[axis] + MIN_MARGIN < *cut && *cut < bounds.max[axis] - MIN_MARGIN;
     let cut = nearest.filter(is_inside).unwrap_or(middle);
 

@@ -1,6 +1,11 @@
 //! Groups shapes that are near each other.
 
-use crate::{Geometry, Interrupt, Position, Result, Shape, box_tree::BoxIndex, invalid, planar};
+use crate::{
+    Geometry, Position, Result, Shape,
+    box_tree::BoxIndex,
+    interrupt::{self, CountedOrder},
+    invalid, planar,
+};
 
 /// How often [`k_means`] moves its centres at most.
 const MAX_ROUNDS: usize = 1000;
@@ -8,12 +13,7 @@ const MAX_ROUNDS: usize = 1000;
 /// Returns the cluster of each shape by DBSCAN (Ester and others, 1996), or `None` for noise. A shape with at least
 /// `min_neighbours` within `radius`, itself included, takes them into its cluster. Clusters count from 0, in the order
 /// of their first such shapes. Fails for a negative radius.
-pub fn dbscan(
-    shapes: &[Shape],
-    radius: f64,
-    min_neighbours: usize,
-    interrupt: Interrupt,
-) -> Result<Vec<Option<usize>>> {
+pub fn dbscan(shapes: &[Shape], radius: f64, min_neighbours: usize) -> Result<Vec<Option<usize>>> {
     if radius < 0.0 || radius.is_nan() {
         return Err(invalid("Tolerance must be a positive number"));
     }
@@ -32,7 +32,7 @@ pub fn dbscan(
     let mut clusters = vec![None; shapes.len()];
     let mut count = 0;
     for seed in 0..shapes.len() {
-        interrupt()?;
+        interrupt::step();
         if clusters[seed].is_some() || !is_core(seed) {
             continue;
         }
@@ -41,7 +41,7 @@ pub fn dbscan(
         let mut pending_cores = vec![seed];
         while let Some(core) = pending_cores.pop() {
             for other in candidates(core) {
-                interrupt()?;
+                interrupt::step();
                 if clusters[other].is_none() && is_near(core, other) {
                     clusters[other] = Some(count);
                     pending_cores.extend(is_core(other).then_some(other));
@@ -55,21 +55,21 @@ pub fn dbscan(
 
 /// Returns the cluster of each geometry by k-means (Lloyd, 1982), or `None` for an empty one. The M of a point is its
 /// weight. Fails for a weight that is not positive.
-pub fn k_means(geometries: &[Geometry], count: usize, interrupt: Interrupt) -> Result<Vec<Option<usize>>> {
+pub fn k_means(geometries: &[Geometry], count: usize) -> Result<Vec<Option<usize>>> {
     let places = Vec::from_iter(geometries.iter().map(weighted_place));
     let points = Vec::from_iter(places.iter().flatten().copied());
     if !points.iter().all(|point| point.m > 0.0) {
         return Err(invalid("ST_ClusterKMeans: the weight in M of a point must be positive"));
     }
 
-    let mut centres = initial_centres(&points, count.min(points.len()), interrupt)?;
+    let mut centres = initial_centres(&points, count.min(points.len()));
     let mut clusters = Vec::new();
     for _ in 0..MAX_ROUNDS {
         let nearest = |point: &Position| {
             let gap = |at: &usize| centres[*at].distance_in_space(*point);
-            interrupt().map(|()| (0..centres.len()).min_by(|one, other| gap(one).total_cmp(&gap(other))).unwrap_or(0))
+            (0..centres.len()).min_by(|one, other| gap(one).counted_cmp(&gap(other))).unwrap_or(0)
         };
-        let next = points.iter().map(nearest).collect::<Result<Vec<_>>>()?;
+        let next = Vec::from_iter(points.iter().map(nearest));
         if next == clusters {
             break;
         }
@@ -105,9 +105,9 @@ fn weighted_place(geometry: &Geometry) -> Option<Position> {
 }
 
 /// Chooses two points far apart, and then each time the point that is farthest from all chosen ones.
-fn initial_centres(points: &[Position], count: usize, interrupt: Interrupt) -> Result<Vec<Position>> {
+fn initial_centres(points: &[Position], count: usize) -> Vec<Position> {
     if count < 2 {
-        return Ok(points[..count].to_vec());
+        return points[..count].to_vec();
     }
 
     let mut centres = vec![points[0]; 2];
@@ -120,12 +120,11 @@ fn initial_centres(points: &[Position], count: usize, interrupt: Interrupt) -> R
 
     let mut gaps = Vec::from_iter(points.iter().map(|point| point.distance_in_space(centres[0])));
     while centres.len() < count {
-        interrupt()?;
         for (gap, point) in gaps.iter_mut().zip(points) {
             *gap = gap.min(point.distance_in_space(centres[centres.len() - 1]));
         }
-        let farthest = (0..points.len()).rev().max_by(|one, other| gaps[*one].total_cmp(&gaps[*other]));
+        let farthest = (0..points.len()).rev().max_by(|one, other| gaps[*one].counted_cmp(&gaps[*other]));
         centres.extend(farthest.map(|at| points[at]));
     }
-    Ok(centres)
+    centres
 }

@@ -3,8 +3,12 @@
 use geo::{Area, Kernel, LineString, Orientation, Polygon, kernels::RobustKernel};
 
 use crate::{
-    Axes, Geometry, Kind, Position, Result, Shape, buffer::MAX_QUARTER_SEGMENTS, invalid, planar::coord, shape,
-    unsupported,
+    Axes, Geometry, Kind, Position, Result, Shape,
+    buffer::MAX_QUARTER_SEGMENTS,
+    interrupt::{self, CountedOrder},
+    invalid,
+    planar::coord,
+    shape, unsupported,
 };
 
 /// Implements `ST_Collect`. Returns `None` for no members. Fails for mixed SRIDs or axes.
@@ -81,9 +85,9 @@ pub fn extract(shape: Shape, code: i32) -> Result<Shape> {
 
 /// Implements `ST_Dump`, or with `to_points` `ST_DumpPoints`: each part, with the numbers from 1 that lead to it.
 pub fn dump(shape: &Shape, to_points: bool) -> Vec<(Vec<i32>, Shape)> {
-    let numbered = |members: Vec<Shape>| {
-        let below = |(number, member): (i32, Shape)| {
-            dump(&member, to_points).into_iter().map(move |(path, part)| ([&[number][..], &path].concat(), part))
+    let numbered = |members: &[Shape]| {
+        let below = |(number, member): (i32, &Shape)| {
+            dump(member, to_points).into_iter().map(move |(path, part)| ([&[number][..], &path].concat(), part))
         };
         (1..).zip(members).flat_map(below).collect()
     };
@@ -92,11 +96,11 @@ pub fn dump(shape: &Shape, to_points: bool) -> Vec<(Vec<i32>, Shape)> {
 
     match shape {
         _ if shape.is_empty() => Vec::new(),
-        Shape::Multi(_, members) => numbered(members.clone()),
+        Shape::Multi(_, members) => numbered(members),
         _ if !to_points => vec![(Vec::new(), shape.clone())],
         Shape::Point(point) => points(point.as_slice()),
         Shape::Line(line) => points(line),
-        Shape::Polygon(rings) => numbered(rings.iter().cloned().map(Shape::Line).collect()),
+        Shape::Polygon(rings) => numbered(&Vec::from_iter(rings.iter().cloned().map(Shape::Line))),
     }
 }
 
@@ -111,6 +115,7 @@ pub fn boundary(shape: &Shape) -> Result<Shape> {
         Kind::LineString | Kind::MultiLineString => {
             let mut ends = Vec::new();
             for end in shape.paths().into_iter().flat_map(|line| [line[0], line[line.len() - 1]]) {
+                interrupt::steps(ends.len());
                 match ends.iter().position(|other| *other == end) {
                     Some(at) => _ = ends.remove(at),
                     None => ends.push(end),
@@ -246,7 +251,7 @@ pub fn affine(mut geometry: Geometry, rows: [[f64; 4]; 3]) -> Geometry {
 /// Returns the corners of the convex hull, clockwise from the lowest (Andrew's monotone chain, 1979).
 pub(crate) fn hull_corners(shape: &Shape) -> Vec<Position> {
     let mut sorted = Vec::from_iter(shape.positions());
-    sorted.sort_by(|one, other| (one.y + 0.0).total_cmp(&(other.y + 0.0)).then(one.x.total_cmp(&other.x)));
+    sorted.sort_by(|one, other| (one.y + 0.0).counted_cmp(&(other.y + 0.0)).then(one.x.counted_cmp(&other.x)));
     sorted.dedup_by_key(|at| (at.x, at.y));
 
     let chain = |vertices: &mut dyn Iterator<Item = &Position>| {
@@ -314,8 +319,8 @@ fn smallest_circle(points: &[Position]) -> (Position, f64) {
 /// Returns the centre and the radius of the smallest circle around a shape; `None` for an empty one.
 pub fn bounding_radius(shape: &Shape) -> Option<(Position, f64)> {
     // Corners in their order would make the search cubic.
-    let mut corners = Vec::from_iter((0_u32..).map(u32::reverse_bits).zip(hull_corners(shape)));
-    corners.sort_by_key(|(order, _)| *order);
+    let mut corners = Vec::from_iter((0_u32..).map(u32::reverse_bits).map(f64::from).zip(hull_corners(shape)));
+    corners.sort_by(|one, other| one.0.counted_cmp(&other.0));
     let corners = Vec::from_iter(corners.into_iter().map(|(_, corner)| corner));
     (!corners.is_empty()).then(|| smallest_circle(&corners))
 }

@@ -3,38 +3,36 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    Bounds, Interrupt, Position, Result, Shape, box_tree, check_position_count, construct, invalid,
+    Bounds, Position, Result, Shape, box_tree, check_position_count, construct, invalid,
     overlay::key,
     planar::{PlanarComponents, coord, distance_from},
     unsupported,
 };
 
 /// Returns the first vertex of each shape that is farthest from the other in X and Y; `None` if one is empty.
-pub fn farthest_positions(one: &Shape, other: &Shape, interrupt: Interrupt) -> Result<Option<[Position; 2]>> {
+pub fn farthest_positions(one: &Shape, other: &Shape) -> Option<[Position; 2]> {
     let corners = |shape: &Shape| {
         let mut hull = BTreeSet::from_iter(construct::hull_corners(shape).iter().map(|at| key(coord(at))));
         Vec::from_iter(shape.positions().filter(|at| hull.remove(&key(coord(at)))))
     };
-    farthest_pair(&corners(one), &corners(other), Position::distance, interrupt)
+    farthest_pair(&corners(one), &corners(other), Position::distance)
 }
 
 /// Returns the greatest distance between two shapes in X, Y and Z; `None` if one is empty.
-pub fn greatest_in_space(one: &Shape, other: &Shape, interrupt: Interrupt) -> Result<Option<f64>> {
+pub fn greatest_in_space(one: &Shape, other: &Shape) -> Option<f64> {
     let [one, other] = [one, other].map(|shape| Vec::from_iter(shape.positions()));
-    let ends = farthest_pair(&one, &other, Position::distance_in_space, interrupt)?;
-    Ok(ends.map(|[from, to]| from.distance_in_space(to)))
+    let ends = farthest_pair(&one, &other, Position::distance_in_space);
+    ends.map(|[from, to]| from.distance_in_space(to))
 }
 
 fn farthest_pair(
     one: &[Position],
     other: &[Position],
     distance: fn(Position, Position) -> f64,
-    interrupt: Interrupt,
-) -> Result<Option<[Position; 2]>> {
+) -> Option<[Position; 2]> {
     let mut best = None;
     let mut greatest = f64::NEG_INFINITY;
     for from in one {
-        interrupt()?;
         for to in other {
             if distance(*from, *to) > greatest {
                 greatest = distance(*from, *to);
@@ -42,7 +40,7 @@ fn farthest_pair(
             }
         }
     }
-    Ok(best)
+    best
 }
 
 /// Returns the least distance between points and lines in X, Y and Z; `None` if a shape is empty. Fails for polygons.
@@ -86,7 +84,7 @@ fn segment_distance(one: [Position; 2], other: [Position; 2]) -> f64 {
 
 /// Implements `ST_HausdorffDistance`: the greatest distance of a vertex from the other shape's points, lines and rings.
 /// With a `fraction`, vertices are added at its multiples on each segment. Returns `None` if a shape is empty.
-pub fn hausdorff(one: &Shape, other: &Shape, fraction: Option<f64>, interrupt: Interrupt) -> Result<Option<f64>> {
+pub fn hausdorff(one: &Shape, other: &Shape, fraction: Option<f64>) -> Result<Option<f64>> {
     if one.is_empty() || other.is_empty() {
         return Ok(None);
     }
@@ -107,7 +105,6 @@ pub fn hausdorff(one: &Shape, other: &Shape, fraction: Option<f64>, interrupt: I
         let added = from.paths().into_iter().flat_map(|path| path.windows(2)).flat_map(between);
 
         for vertex in from.positions().chain(added) {
-            interrupt()?;
             let gaps = segments.iter().map(|segment| distance_from(*segment, vertex));
             greatest = greatest.max(gaps.fold(f64::INFINITY, f64::min));
         }
@@ -116,13 +113,12 @@ pub fn hausdorff(one: &Shape, other: &Shape, fraction: Option<f64>, interrupt: I
 }
 
 /// Returns the discrete Fréchet distance of the vertices (Eiter and Mannila, 1994); `None` if a shape is empty.
-pub fn frechet(one: &Shape, other: &Shape, interrupt: Interrupt) -> Result<Option<f64>> {
+pub fn frechet(one: &Shape, other: &Shape) -> Option<f64> {
     let others = Vec::from_iter(other.positions());
 
     // The shortest leash for the vertices so far and each prefix of `others`.
     let mut leashes = vec![f64::INFINITY; others.len()];
     for (row, from) in one.positions().enumerate() {
-        interrupt()?;
         let mut diagonal = if row == 0 { 0.0 } else { f64::INFINITY };
         let mut left = f64::INFINITY;
         for (leash, to) in leashes.iter_mut().zip(&others) {
@@ -130,5 +126,5 @@ pub fn frechet(one: &Shape, other: &Shape, interrupt: Interrupt) -> Result<Optio
             diagonal = std::mem::replace(leash, left);
         }
     }
-    Ok(leashes.pop().filter(|leash| leash.is_finite()))
+    leashes.pop().filter(|leash| leash.is_finite())
 }

@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use geo::{Kernel, Orientation, kernels::RobustKernel};
 
 use crate::{
-    Bounds, Geometry, Kind, Position, Result, Shape, check_room_for_positions, construct, invalid, planar::coord,
-    shape::is_closed,
+    Bounds, Geometry, Kind, Position, Result, Shape, check_room_for_positions, construct, interrupt::CountedOrder,
+    invalid, planar::coord, shape::is_closed,
 };
 
 /// Implements `ST_Scroll`: starts a closed line at one of its vertices. Fails for an open line, and for another point.
@@ -119,7 +119,7 @@ fn normalize_ring(ring: &mut Vec<Position>, is_clockwise: bool) {
 /// sign of the area may say otherwise.
 fn turns_left_at_top(ring: &[Position]) -> bool {
     let climbs = (1..ring.len()).filter(|at| ring[*at].y > ring[at - 1].y);
-    let Some(top) = climbs.max_by(|one, other| (ring[*one].y + 0.0).total_cmp(&(ring[*other].y + 0.0))) else {
+    let Some(top) = climbs.max_by(|one, other| (ring[*one].y + 0.0).counted_cmp(&(ring[*other].y + 0.0))) else {
         return false;
     };
 

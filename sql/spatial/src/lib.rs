@@ -12,19 +12,22 @@
 //!   linework    merges, splits, snaps and repairs; faces           clip       the parts inside a box
 //!   tile        shapes in the cells of a vector tile               grid       squares and hexagons
 //!   box_tree    searches among the boxes of edges                  memory     the limits of large results
+//!   arrangement the overlay of large areas                         interrupt  how operations are stopped
 //! ```
 //!
 //! The libraries `geo` and `i_overlay` decide the topology, GeographicLib measures on the ellipsoid, and `proj4rs`
 //! projects. Their shapes have only X and Y, so this crate has its own, and its own formats.
 //!
-//! An operation that can take much longer than the size of its input suggests takes an [`Interrupt`]. One whose result
-//! can be much larger fails beyond [`memory::MAX_POSITIONS`], or if the process lacks the memory.
+//! Any operation can be stopped, and asks before it takes much memory ([`interrupt`]). One whose result can be much
+//! larger than its input also fails beyond [`memory::MAX_POSITIONS`].
 //!
 //! Not here: SQL, curved shapes, surfaces in three dimensions, rasters and topologies.
 
+mod arrangement;
 mod box_tree;
 pub mod buffer;
 pub mod cells;
+mod checked_float;
 pub mod clip;
 pub mod cluster;
 pub mod construct;
@@ -32,6 +35,7 @@ pub mod distance;
 pub mod edit;
 pub mod format;
 pub mod grid;
+pub mod interrupt;
 pub mod linear;
 pub mod linework;
 pub mod memory;
@@ -54,17 +58,10 @@ pub enum Error {
     Invalid(String),
     /// PostGIS has a result, and this crate cannot compute it. The text names the feature.
     Unsupported(String),
-    /// The [`Interrupt`] has stopped the operation.
-    Interrupted,
-    /// The process cannot allocate this many bytes, which the operation needs.
-    OutOfMemory(usize),
 }
 
 /// The result of an operation on shapes.
 pub type Result<T> = std::result::Result<T, Error>;
-
-/// A check that a long operation calls between its steps. Its error ends the operation.
-pub type Interrupt<'a> = &'a dyn Fn() -> Result<()>;
 
 fn invalid(message: impl Into<String>) -> Error {
     Error::Invalid(message.into())

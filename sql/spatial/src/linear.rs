@@ -3,7 +3,9 @@
 use geo::Line;
 
 use crate::{
-    Axes, Geometry, Kind, Position, Result, Shape, check_room_for_positions, construct, invalid,
+    Axes, Geometry, Kind, Position, Result, Shape, check_room_for_positions, construct,
+    interrupt::CountedOrder,
+    invalid,
     planar::{coord, nearest_fraction, nearest_on},
 };
 
@@ -63,7 +65,7 @@ pub fn locate(line: &[Position], point: Position) -> Option<f64> {
     let stations = stations(line);
     let segment = |at: usize| Line::new(coord(&line[at - 1]), coord(&line[at]));
     let gap = |at: &usize| nearest_on(segment(*at), coord(&point)).distance(point);
-    let at = (1..line.len()).min_by(|one, other| gap(one).total_cmp(&gap(other)))?;
+    let at = (1..line.len()).min_by(|one, other| gap(one).counted_cmp(&gap(other)))?;
     let along = stations[at - 1] + nearest_fraction(segment(at), coord(&point)) * (stations[at] - stations[at - 1]);
     Some(if along > 0.0 { (along / stations[line.len() - 1]).min(1.0) } else { 0.0 })
 }

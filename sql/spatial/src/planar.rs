@@ -1,30 +1,31 @@
 //! Measures and predicates in the plane of X and Y. Predicates follow the DE-9IM of OGC Simple Features.
 
-use std::{
-    collections::BTreeSet,
-    f64::consts::TAU,
-    panic::{AssertUnwindSafe, catch_unwind},
-};
+use std::{collections::BTreeSet, f64::consts::TAU};
 
 use geo::{
-    Area, Centroid, Coord, CoordinatePosition, Intersects, Line, LineIntersection, LineString, MultiLineString,
-    MultiPoint, MultiPolygon, Orient, Polygon, Relate, Validation, coordinate_position::CoordPos,
+    Area, Centroid, Coord, CoordinatePosition, CoordsIter, Intersects, Line, LineIntersection, LineString, MapCoords,
+    MultiLineString, MultiPoint, MultiPolygon, Orient, Polygon, Relate, Validation, coordinate_position::CoordPos,
     dimensions::Dimensions, line_intersection::line_intersection, orient::Direction, relate::IntersectionMatrix,
 };
 
 use crate::{
-    Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape,
+    Axes, Bounds, Geometry, Kind, Position, Result, Shape,
     box_tree::{self, BoxIndex},
-    check_position_count, invalid,
-    memory::{MAX_POSITIONS, check_room},
+    check_position_count,
+    checked_float::{CheckedFloat, checked},
+    interrupt::{self, CountedOrder},
+    invalid,
+    memory::MAX_POSITIONS,
     unsupported,
 };
 
 pub(crate) fn coord(position: &Position) -> Coord {
+    interrupt::step();
     Coord { x: position.x, y: position.y }
 }
 
 pub(crate) fn position(coord: Coord) -> Position {
+    interrupt::step();
     Position::xy(coord.x, coord.y)
 }
 
@@ -83,12 +84,13 @@ impl PlanarComponents {
 
     /// Returns whether the point lies in a polygon or on its boundary.
     pub fn area_covers(&self, point: Coord) -> bool {
-        self.polygons.iter().any(|polygon| polygon.coordinate_position(&point) != CoordPos::Outside)
+        self.polygons.iter().any(|polygon| locate(point, polygon) != CoordPos::Outside)
     }
 
     /// Returns whether the point lies on a line or a polygon.
     pub fn extent_covers(&self, point: Coord) -> bool {
-        self.area_covers(point) || self.lines.iter().any(|line| line.intersects(&point))
+        let mut lines = self.lines.iter().inspect(|line| interrupt::steps(line.0.len()));
+        self.area_covers(point) || lines.any(|line| line.intersects(&point))
     }
 
     /// Returns the first vertex of a part that lies in a polygon of `other`.
@@ -105,6 +107,12 @@ impl PlanarComponents {
             PlanarComponents { points, .. } => MultiPoint::from(points).into(),
         }
     }
+}
+
+/// Returns whether a point lies inside a polygon, on its boundary or outside.
+fn locate(point: Coord, polygon: &Polygon) -> CoordPos {
+    interrupt::steps(polygon.coords_count());
+    polygon.coordinate_position(&point)
 }
 
 /// Returns the share of a segment at which it is nearest to a point.
@@ -193,9 +201,10 @@ pub fn intersects(one: &Shape, other: &Shape) -> bool {
 /// Calls `visit` with the places of each two segments whose boxes overlap, the lower place first.
 pub(crate) fn each_near_pair(segments: &[Line], mut visit: impl FnMut(usize, usize)) {
     let mut boxes = Vec::from_iter(segments.iter().map(|line| geo::Rect::new(line.start, line.end)).zip(0..));
-    boxes.sort_by(|(one, _), (other, _)| one.min().x.total_cmp(&other.min().x));
+    boxes.sort_by(|(one, _), (other, _)| one.min().x.counted_cmp(&other.min().x));
     for (at, (one, first)) in boxes.iter().enumerate() {
         for (other, second) in boxes[at + 1..].iter().take_while(|(other, _)| other.min().x <= one.max().x) {
+            interrupt::step();
             if other.min().y <= one.max().y && one.min().y <= other.max().y {
                 visit(*first.min(second), *first.max(second));
             }
@@ -204,21 +213,21 @@ pub(crate) fn each_near_pair(segments: &[Line], mut visit: impl FnMut(usize, usi
 }
 
 /// Counts the pairs of segments that meet, apart from a few for each segment. Stops once the count exceeds `limit`.
-pub(crate) fn count_crossings(segments: &[Line], limit: usize, interrupt: Interrupt) -> Result<usize> {
+pub(crate) fn count_crossings(segments: &[Line], limit: usize) -> usize {
     /// The segments that each may touch without a crossing, such as the next in its path and those of an adjacent ring.
     const NEIGHBOURS: usize = 4;
 
     let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
     let mut count = 0;
     for (at, line) in segments.iter().enumerate() {
-        interrupt()?;
+        interrupt::step();
         let later = index.overlapping(segment_bounds(*line)).filter(|other| *other > at);
         count += later.filter(|other| line.intersects(&segments[*other])).skip(NEIGHBOURS).count();
         if count > limit {
             break;
         }
     }
-    Ok(count)
+    count
 }
 
 /// The approximate memory of a crossing in bytes, if only polygons are computed.
@@ -226,8 +235,8 @@ pub(crate) const AREA_CROSSING_BYTES: usize = 100;
 /// The approximate memory of a crossing in bytes, if lines and points are computed too.
 pub(crate) const LINE_CROSSING_BYTES: usize = 550;
 
-/// Goes before an algorithm that keeps all segments in memory, and `crossing_bytes` for each crossing. Fails if they
-/// cross more than [`MAX_POSITIONS`] times, or if the process lacks that memory.
+/// Goes before an algorithm that keeps all segments in memory, and `crossing_bytes` for each crossing. Asks for that
+/// memory, and fails if they cross more than [`MAX_POSITIONS`] times.
 pub(crate) fn check_room_for_noding(segments: &[Line], crossing_bytes: usize) -> Result<()> {
     /// Counting takes about half as long as an overlay, so it is skipped if the worst case needs at most this much.
     const MAX_UNCHECKED_BYTES: usize = 256 << 20;
@@ -238,16 +247,20 @@ pub(crate) fn check_room_for_noding(segments: &[Line], crossing_bytes: usize) ->
         return Ok(());
     }
     let segment_bytes = segments.len() * SEGMENT_BYTES;
-    check_room(segment_bytes)?;
+    interrupt::allocate(segment_bytes);
 
-    let crossing_count = count_crossings(segments, MAX_POSITIONS, &|| Ok(()))?;
+    let crossing_count = count_crossings(segments, MAX_POSITIONS);
     check_position_count("noding", crossing_count as f64)?;
-    check_room(segment_bytes + crossing_count * crossing_bytes)
+    interrupt::allocate(segment_bytes + crossing_count * crossing_bytes);
+    Ok(())
 }
+
+/// The approximate memory of a vertex in the graphs by which `geo` relates and validates shapes, in bytes.
+const GRAPH_VERTEX_BYTES: usize = 200;
 
 /// Runs an algorithm of `geo` that asserts what only valid shapes guarantee.
 fn guarded<T>(work: impl FnOnce() -> T) -> Result<T> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|_| invalid("TopologyException: a geometry is invalid"))
+    interrupt::catch_panic(work).ok_or_else(|| invalid("TopologyException: a geometry is invalid"))
 }
 
 fn intersection_matrix(one: &Shape, other: &Shape) -> Result<IntersectionMatrix> {
@@ -260,7 +273,8 @@ fn intersection_matrix(one: &Shape, other: &Shape) -> Result<IntersectionMatrix>
             let components = PlanarComponents::of(shape);
             let segments = Vec::from_iter(components.lines.iter().flat_map(LineString::lines));
             check_room_for_noding(&segments, LINE_CROSSING_BYTES)?;
-            Ok(components.into_highest())
+            interrupt::allocate(shape.positions().count() * GRAPH_VERTEX_BYTES);
+            Ok(components.into_highest().map_coords(checked))
         }
     };
     let one = convert(one)?;
@@ -333,10 +347,7 @@ impl SpatialPredicate {
             let accepts = |place| {
                 place == CoordPos::Inside || (place == CoordPos::OnBoundary && self == SpatialPredicate::Covers)
             };
-            return Ok(PlanarComponents::of(one)
-                .polygons
-                .iter()
-                .any(|polygon| accepts(polygon.coordinate_position(&coord(point)))));
+            return Ok(PlanarComponents::of(one).polygons.iter().any(|polygon| accepts(locate(coord(point), polygon))));
         }
 
         let matrix = intersection_matrix(one, other)?;
@@ -373,6 +384,8 @@ fn invalidity_of_polygons(polygons: &[Polygon]) -> Option<String> {
     let boxes = Vec::from_iter(polygons.iter().map(|polygon| bounds(polygon).unwrap_or_default()));
     let index = BoxIndex::new(boxes.iter().copied().enumerate());
 
+    interrupt::allocate(polygons.iter().map(Polygon::coords_count).sum::<usize>() * GRAPH_VERTEX_BYTES);
+    let polygons: Vec<Polygon<CheckedFloat>> = polygons.iter().map(|polygon| polygon.map_coords(checked)).collect();
     for (at, polygon) in polygons.iter().enumerate() {
         if let Err(error) = polygon.check_validation() {
             return Some(format!("polygon at index {at} is invalid: {error}"));
@@ -432,7 +445,7 @@ pub fn point_on_surface(geometry: &Geometry) -> Geometry {
     let nearest = || {
         let centre = centroid(&geometry.shape)?;
         let candidates = candidates?.into_iter().map(|vertex| position(*vertex));
-        candidates.min_by(|one, other| one.distance(centre).total_cmp(&other.distance(centre)))
+        candidates.min_by(|one, other| one.distance(centre).counted_cmp(&other.distance(centre)))
     };
     let vertex = nearest().map(|flat| with_height(flat, &geometry.shape));
     Geometry { srid: geometry.srid, axes: Axes { has_m: false, ..geometry.axes }, shape: Shape::Point(vertex) }
@@ -456,7 +469,7 @@ fn middle_stretches(polygon: &Polygon) -> Vec<Line> {
 
     let crossed = rings().flat_map(LineString::lines).filter(|edge| (edge.start.y > y) != (edge.end.y > y));
     let mut crossings = Vec::from_iter(crossed.map(|edge| edge.start.x + (y - edge.start.y) * edge.dx() / edge.dy()));
-    crossings.sort_by(f64::total_cmp);
+    crossings.sort_by(f64::counted_cmp);
     crossings.as_chunks().0.iter().map(|[from, to]| Line::new((*from, y), (*to, y))).collect()
 }
 

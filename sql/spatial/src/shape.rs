@@ -2,7 +2,11 @@
 
 use std::cmp::Ordering;
 
-use crate::{Result, invalid, unsupported};
+use crate::{
+    Result,
+    interrupt::{self, CountedOrder},
+    invalid, unsupported,
+};
 
 /// The greatest magnitude of X and Y. The exact predicates multiply coordinates, and must not overflow.
 const MAX_COORDINATE: f64 = 1e100;
@@ -37,6 +41,7 @@ impl Position {
 
     /// Returns the square of [`Position::distance`].
     pub(crate) fn squared_distance(self, other: Self) -> f64 {
+        interrupt::step();
         (self.x - other.x).powi(2) + (self.y - other.y).powi(2)
     }
 
@@ -47,7 +52,7 @@ impl Position {
 
     /// Compares by X, and then by Y.
     pub(crate) fn order(&self, other: &Self) -> Ordering {
-        (self.x + 0.0).total_cmp(&(other.x + 0.0)).then((self.y + 0.0).total_cmp(&(other.y + 0.0)))
+        (self.x + 0.0).counted_cmp(&(other.x + 0.0)).then((self.y + 0.0).counted_cmp(&(other.y + 0.0)))
     }
 
     /// Returns whether X and Y are equal.
@@ -57,12 +62,14 @@ impl Position {
 
     /// Returns the position at the share `fraction` of the way to `end`.
     pub(crate) fn towards(self, end: Self, fraction: f64) -> Self {
+        interrupt::step();
         let mix = |from: f64, to: f64| if fraction == 1.0 { to } else { from + (to - from) * fraction };
         Position { x: mix(self.x, end.x), y: mix(self.y, end.y), z: mix(self.z, end.z), m: mix(self.m, end.m) }
     }
 
     /// Returns the coordinates on these axes, in the order of all formats.
     pub(crate) fn coordinates(self, axes: Axes) -> impl Iterator<Item = f64> {
+        interrupt::step();
         [Some(self.x), Some(self.y), axes.has_z.then_some(self.z), axes.has_m.then_some(self.m)].into_iter().flatten()
     }
 }
@@ -214,6 +221,7 @@ impl Shape {
 
     /// Returns the points, lines and polygons, at any depth.
     pub fn parts(&self) -> Vec<&Shape> {
+        interrupt::step();
         match self {
             Shape::Multi(_, members) => members.iter().flat_map(Shape::parts).collect(),
             part => vec![part],
@@ -222,6 +230,7 @@ impl Shape {
 
     /// Returns the positions of each point, line and ring. None of these paths is empty.
     pub fn paths(&self) -> Vec<&[Position]> {
+        interrupt::step();
         let mut paths = match self {
             Shape::Point(position) => vec![position.as_slice()],
             Shape::Line(line) => vec![&line[..]],
@@ -234,11 +243,12 @@ impl Shape {
 
     /// Returns all positions.
     pub fn positions(&self) -> impl Iterator<Item = Position> {
-        self.paths().into_iter().flatten().copied()
+        self.paths().into_iter().flatten().copied().inspect(|_| interrupt::step())
     }
 
     /// Returns whether the shape has no position.
     pub fn is_empty(&self) -> bool {
+        interrupt::step();
         match self {
             Shape::Point(position) => position.is_none(),
             Shape::Line(line) => line.is_empty(),
@@ -274,6 +284,10 @@ impl Shape {
 
     /// Calls `change` for each position.
     pub fn each_position(&mut self, mut change: impl FnMut(&mut Position)) {
+        let mut change = |position: &mut Position| {
+            interrupt::step();
+            change(position);
+        };
         self.each_part(&mut |part| match part {
             Shape::Point(position) => position.iter_mut().for_each(&mut change),
             other => other.each_line(|line| line.iter_mut().for_each(&mut change)),
@@ -404,6 +418,7 @@ impl Bounds {
 
     /// Returns the box around both boxes.
     pub fn union(self, other: Self) -> Self {
+        interrupt::step();
         Bounds {
             min: std::array::from_fn(|axis| self.min[axis].min(other.min[axis])),
             max: std::array::from_fn(|axis| self.max[axis].max(other.max[axis])),
@@ -447,6 +462,7 @@ impl Bounds {
 
     /// Returns the distance between the boxes on the first `axes` axes.
     pub fn distance(self, other: Self, axes: usize) -> f64 {
+        interrupt::step();
         let gap = |axis: usize| (self.min[axis] - other.max[axis]).max(other.min[axis] - self.max[axis]).max(0.0);
         (0..axes).map(|axis| gap(axis).powi(2)).sum::<f64>().sqrt()
     }

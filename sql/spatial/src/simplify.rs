@@ -13,9 +13,10 @@ use geo::{
 };
 
 use crate::{
-    Geometry, Interrupt, Kind, Position, Result, Shape,
+    Geometry, Kind, Position, Result, Shape,
     box_tree::BoxIndex,
     construct::{clear_empty_collections, drop_collapsed, prune},
+    interrupt::{self, CountedOrder},
     invalid,
     planar::{coord, distance_from, line_string, segment, segment_bounds},
     shape::is_closed,
@@ -50,34 +51,32 @@ fn remove_vertices(line: &mut Vec<Position>, removes_spikes: bool) {
 
 /// Implements `ST_RemoveRepeatedPoints`. A line keeps its ends and a ring four positions. As in PostGIS, if a
 /// position goes or a line is empty, each `MultiPoint` is sorted and each collection loses its empty members.
-pub fn remove_repeated(shape: &mut Shape, tolerance: f64, interrupt: Interrupt) -> Result<()> {
+pub fn remove_repeated(shape: &mut Shape, tolerance: f64) {
     let mut thinned = shape.clone();
-    remove_repeated_and_empty(&mut thinned, tolerance, interrupt)?;
+    remove_repeated_and_empty(&mut thinned, tolerance);
 
     let has_empty_line = shape.parts().contains(&&Shape::empty(Kind::LineString));
     if has_empty_line || thinned.positions().count() < shape.positions().count() {
         *shape = thinned;
     }
-    Ok(())
 }
 
-fn remove_repeated_and_empty(shape: &mut Shape, tolerance: f64, interrupt: Interrupt) -> Result<()> {
+fn remove_repeated_and_empty(shape: &mut Shape, tolerance: f64) {
     match shape {
         Shape::Point(_) => {}
         Shape::Line(line) => remove_repeated_vertices(line, tolerance, 2),
         Shape::Polygon(rings) => rings.iter_mut().for_each(|ring| remove_repeated_vertices(ring, tolerance, 4)),
         Shape::Multi(Kind::MultiPoint, members) => {
-            let points = distant_points(members.iter().flat_map(Shape::positions).collect(), tolerance, interrupt)?;
+            let points = distant_points(members.iter().flat_map(Shape::positions).collect(), tolerance);
             *members = points.into_iter().map(|at| Shape::Point(Some(at))).collect();
         }
         Shape::Multi(_, members) => {
             members.retain(|member| !member.is_empty());
             for member in members {
-                remove_repeated_and_empty(member, tolerance, interrupt)?;
+                remove_repeated_and_empty(member, tolerance);
             }
         }
     }
-    Ok(())
 }
 
 fn remove_repeated_vertices(path: &mut Vec<Position>, tolerance: f64, least: usize) {
@@ -102,20 +101,20 @@ fn remove_repeated_vertices(path: &mut Vec<Position>, tolerance: f64, least: usi
 
 /// Goes through points from the south, and keeps each that is beyond `tolerance` from all that it has kept. Returns
 /// them from the west.
-fn distant_points(mut points: Vec<Position>, tolerance: f64, interrupt: Interrupt) -> Result<Vec<Position>> {
-    points.sort_by(|one, other| one.y.total_cmp(&other.y));
+fn distant_points(mut points: Vec<Position>, tolerance: f64) -> Vec<Position> {
+    points.sort_by(|one, other| one.y.counted_cmp(&other.y));
 
     let mut kept = Vec::<Position>::new();
     for point in points {
-        interrupt()?;
+        interrupt::step();
         let mut candidates = kept.iter().rev().take_while(|other| point.y - other.y <= tolerance);
         if !candidates.any(|other| other.squared_distance(point) <= tolerance * tolerance) {
             kept.push(point);
         }
     }
 
-    kept.sort_by(|one, other| one.x.total_cmp(&other.x));
-    Ok(kept)
+    kept.sort_by(|one, other| one.x.counted_cmp(&other.x));
+    kept
 }
 
 /// Returns the lines and rings of a shape, each with its place in its polygon. A line has `None`.
@@ -143,12 +142,7 @@ fn farthest(path: &[Position], from: usize, to: usize) -> Option<(f64, usize)> {
 /// Implements `ST_Simplify`: removes the vertices that lie within `tolerance` of the rest (Douglas and Peucker, 1973).
 /// With `keeps_collapsed`, each line and outer ring stays. Empty members go only if a vertex does. Returns `None` if
 /// nothing remains.
-pub fn by_distance(
-    mut shape: Shape,
-    tolerance: f64,
-    keeps_collapsed: bool,
-    interrupt: Interrupt,
-) -> Result<Option<Shape>> {
+pub fn by_distance(mut shape: Shape, tolerance: f64, keeps_collapsed: bool) -> Option<Shape> {
     let old_count = shape.positions().count();
     for (path, ring_place) in paths_mut(&mut shape) {
         let Some(last) = path.len().checked_sub(1) else { continue };
@@ -158,7 +152,7 @@ pub fn by_distance(
         let mut kept_count = 2;
         let mut pending_spans = vec![(0, last)];
         while let Some((from, to)) = pending_spans.pop() {
-            interrupt()?;
+            interrupt::step();
             is_kept[from] = true;
             is_kept[to] = true;
             if let Some((gap, at)) = farthest(path, from, to)
@@ -176,11 +170,11 @@ pub fn by_distance(
     }
 
     if shape.positions().count() == old_count {
-        return Ok(Some(shape));
+        return Some(shape);
     }
 
     drop_collapsed(&mut shape);
-    Ok(Some(shape).filter(|shape| !shape.is_empty()))
+    Some(shape).filter(|shape| !shape.is_empty())
 }
 
 /// Implements `ST_SimplifyVW`: removes the vertex that spans the smallest triangle with its neighbours, while that is
@@ -205,6 +199,7 @@ pub fn by_area(shape: &mut Shape, min_area: f64) {
             && f64::from_bits(bits) < min_area
             && kept_count > least
         {
+            interrupt::steps(8);
             if neighbours[at] != [before, after] {
                 continue;
             }
@@ -230,13 +225,14 @@ pub fn by_area(shape: &mut Shape, min_area: f64) {
 
 /// Returns the area of a triangle in X, Y and Z.
 fn triangle_area(before: Position, apex: Position, after: Position) -> f64 {
+    interrupt::step();
     let [[a, b, c], [x, y, z]] = [before, after].map(|at| [at.x - apex.x, at.y - apex.y, at.z - apex.z]);
     (a * y - b * x).hypot(b * z - c * y).hypot(c * x - a * z) / 2.0
 }
 
 /// Implements `ST_SimplifyPreserveTopology`: like [`by_distance`], but no shortcut crosses a segment or passes over
 /// another ring, and each ring keeps four positions. The result has no M. Fails for a negative tolerance.
-pub fn preserving_topology(geometry: Geometry, tolerance: f64, interrupt: Interrupt) -> Result<Geometry> {
+pub fn preserving_topology(geometry: Geometry, tolerance: f64) -> Result<Geometry> {
     if geometry.shape.is_empty() {
         return Ok(geometry);
     }
@@ -255,7 +251,7 @@ pub fn preserving_topology(geometry: Geometry, tolerance: f64, interrupt: Interr
         let mut kept = vec![path[0]];
         let mut pending_spans = vec![(0, path.len() - 1, 1)];
         while let Some((from, to, depth)) = pending_spans.pop() {
-            interrupt()?;
+            interrupt::step();
             if let Some((gap, at)) = farthest(path, from, to) {
                 // Each level of the recursion adds a vertex, if no other span does.
                 let may_collapse = kept.len() < least && depth + 1 < least;
@@ -324,6 +320,7 @@ impl SegmentIndex {
         let ring = line_string(&outline);
         let nearby = Shape::Line(outline).bounds().into_iter().flat_map(|bounds| self.index.overlapping(bounds));
         nearby.filter_map(|first| self.ring_starts.get(&first)).any(|(start, numbers)| {
+            interrupt::steps(ring.0.len());
             !numbers.contains(&number) && coord_pos_relative_to_ring(coord(start), &ring) == CoordPos::Inside
         })
     }

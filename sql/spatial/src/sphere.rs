@@ -8,7 +8,7 @@ use std::f64::consts::{PI, TAU};
 
 use geographiclib_rs::{DirectGeodesic, Geodesic, InverseGeodesic, PolygonArea, Winding};
 
-use crate::{Bounds, Geometry, Position, Result, Shape, box_tree, invalid, planar, reference, unsupported};
+use crate::{Bounds, Geometry, Position, Result, Shape, box_tree, interrupt, invalid, planar, reference, unsupported};
 
 /// The angle, in radians, below which two points count as one. It is 0.06 µm on the Earth.
 const TOLERANCE: f64 = 1e-14;
@@ -22,6 +22,7 @@ fn dot(one: Vector, other: Vector) -> f64 {
 }
 
 fn cross([a, b, c]: Vector, [x, y, z]: Vector) -> Vector {
+    interrupt::step();
     [b * z - c * y, c * x - a * z, a * y - b * x]
 }
 
@@ -43,6 +44,7 @@ fn angle(one: Vector, other: Vector) -> f64 {
 
 /// Returns the unit vector of a position. Index cells depend on its bits, so the sines are not the platform's.
 fn vector_of(position: Position) -> Vector {
+    interrupt::step();
     let (east, front) = libm::sincos(position.x.to_radians());
     let (up, level) = libm::sincos(position.y.to_radians());
     [level * front, level * east, up]
@@ -389,6 +391,7 @@ impl Spheroid {
         let of_ring = |(at, ring): (usize, &[Position])| {
             let mut sum = PolygonArea::new(&geodesic, Winding::CounterClockwise);
             for vertex in ring {
+                interrupt::steps(4);
                 sum.add_point(vertex.y, vertex.x);
             }
             sum.compute(true).1.abs() * if at == 0 { 1.0 } else { -1.0 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use i_overlay::core::fill_rule::FillRule;
 
 use crate::{
-    Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, clip, construct, invalid, linework, overlay,
+    Axes, Bounds, Geometry, Kind, Position, Result, Shape, clip, construct, invalid, linework, overlay,
     planar::segment, simplify,
 };
 
@@ -75,7 +75,7 @@ impl TileGrid {
 
     /// Implements `ST_AsMVTGeom`: the parts of the greatest dimension in whole cells. Polygons become valid, and their
     /// outer rings run clockwise on the screen. Returns `None` if nothing remains.
-    pub fn project(self, geometry: Geometry, interrupt: Interrupt) -> Result<Option<Geometry>> {
+    pub fn project(self, geometry: Geometry) -> Result<Option<Geometry>> {
         if self.is_invisible(&geometry.shape) {
             return Ok(None);
         }
@@ -99,7 +99,7 @@ impl TileGrid {
         let Some(bounds) = cells.shape.bounds() else { return Ok(None) };
         let window = self.window.filter(|window| !window.contains(bounds));
         let clipped = match window {
-            _ if cells.shape.dimension() == 2 => cells.with_flat(valid_polygons(&cells.shape, window, interrupt)?),
+            _ if cells.shape.dimension() == 2 => cells.with_flat(valid_polygons(&cells.shape, window)?),
             Some(window) => {
                 let mut inside = Shape::collection(clip::points_and_lines(&cells.shape, window));
                 construct::snap_to_grid(&mut inside, [0.0; 2], [1.0; 2]);
@@ -136,18 +136,18 @@ fn distinct_parts(shape: &Shape) -> Shape {
 }
 
 /// Returns the area within `window` that an odd number of the rings enclose. Crossings move to whole cells.
-fn valid_polygons(shape: &Shape, window: Option<Bounds>, interrupt: Interrupt) -> Result<Shape> {
+fn valid_polygons(shape: &Shape, window: Option<Bounds>) -> Result<Shape> {
     let clip = |ring: &[Position]| window.map_or_else(|| ring.to_vec(), |window| clip::ring(ring, window));
     let mut rings = Shape::Polygon(shape.paths().into_iter().map(clip).collect());
 
     // PostGIS truncates the new vertices, although it has rounded the others.
     rings.each_position(|at| *at = Position::xy(at.x.trunc(), at.y.trunc()));
-    let rings = linework::snap_round(&rings, interrupt)?;
+    let rings = linework::snap_round(&rings)?;
 
     // Rounding puts many sides on top of each other, which the overlay merges before it looks for crossings.
     let sides = rings.iter().flat_map(|ring| ring.windows(2)).map(|ends| segment(ends[0], ends[1]));
     let distinct_sides = BTreeMap::from_iter(sides.map(|side| (overlay::edge_key(side).0, side)));
-    linework::check_crossing_count(&Vec::from_iter(distinct_sides.into_values()), interrupt)?;
+    linework::check_crossing_count(&Vec::from_iter(distinct_sides.into_values()))?;
 
     // The screen's Y axis points down, which mirrors the direction of a ring.
     let mut polygons = Shape::simplest(overlay::integer_area(&rings, FillRule::EvenOdd, false)?, Kind::Polygon);

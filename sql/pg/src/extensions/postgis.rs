@@ -15,12 +15,13 @@ mod rows;
 pub(crate) mod systems;
 pub(crate) mod tiles;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_types::{Recv, Value, oid};
 use spatial::{
     Axes, Bounds, Geometry,
     cells::CoordinateSpace,
     format::{self, geojson, wkb},
+    interrupt::{Cause, interruptible},
     modifier::Modifier,
     sphere::Spheroid,
 };
@@ -37,7 +38,7 @@ use super::{
     base_type::{self, BaseType, Cast, TypmodChecks},
     invalid_parameter_error,
 };
-use crate::{catalog::Catalog, parse::parsed::not_yet};
+use crate::{catalog::Catalog, interrupt, parse::parsed::not_yet};
 
 /// The extension's name.
 pub const NAME: &str = "postgis";
@@ -62,9 +63,9 @@ pub(super) const EXTENSION: Extension = Extension {
         GEOMETRY,
         BaseType {
             name: "geography",
-            input: |text| encode(systems::parse_geography(text)),
+            input: |text| compute(|| systems::parse_geography(text).map(|geography| wkb::to_hex(&geography))),
             receive: |bytes| encode(systems::receive_geography(bytes.rest())),
-            casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value).and_then(systems::to_geography)))],
+            casts_from: &[(oid::BYTEA, |value| compute(|| systems::to_geography(from_bytes(value)?)?.into_value()))],
             casts_to: &[(oid::BYTEA, to_bytes)],
             ..GEOMETRY
         },
@@ -123,11 +124,11 @@ const STORED_AS_TEXT: BaseType = BaseType {
 
 const GEOMETRY: BaseType = BaseType {
     name: "geometry",
-    input: |text| encode(format::parse(text)),
+    input: |text| compute(|| format::parse(text).map(|geometry| wkb::to_hex(&geometry))),
     receive: |bytes| encode(wkb::parse(bytes.rest())),
     send: |text| wkb::from_hex(text).map(|geometry| wkb::write(&geometry, true, true)).map_err(sql_error),
     modifier: Some(TypmodChecks { parse: parse_modifier, show: show_modifier, fit }),
-    casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value))), (oid::POINT, from_point)],
+    casts_from: &[(oid::BYTEA, |value| compute(|| from_bytes(value)?.into_value())), (oid::POINT, from_point)],
     casts_to: &[
         (oid::POINT, to_point),
         (oid::BYTEA, to_bytes),
@@ -194,7 +195,7 @@ fn to_point(value: &Value) -> Result<Value> {
 
 fn to_json(value: &Value) -> Result<String> {
     let write = |geometry: Geometry| geojson::write(&geometry, format::DEFAULT_DECIMALS, geojson::SHORT_CRS);
-    decode(value).and_then(write).map_err(sql_error)
+    compute(|| decode(value).and_then(write))
 }
 
 fn normalize_box(text: &str, has_z: bool) -> Result<String> {
@@ -219,16 +220,22 @@ fn from_box2d(value: &Value) -> Result<Value> {
     convert(decode_box(value, false).map(|bounds| Geometry::new(bounds.envelope())))
 }
 
-/// Converts an error of the crate `spatial` to 22023, 0A000, 53200 or 57014.
+/// Runs operations of the crate `spatial`. Fails like [`sql_error`], and like [`interrupt::allocate`] while they run.
+fn compute<T>(work: impl FnOnce() -> spatial::Result<T>) -> Result<T> {
+    let check = |bytes| interrupt::check_allocation(bytes).map_err(|error| Box::new(error) as Cause);
+    match interruptible(check, work) {
+        Ok(result) => result.map_err(sql_error),
+        Err(cause) => {
+            Err(cause.downcast().map_or_else(|_| Error::internal("an interrupt has no error"), |error| *error))
+        }
+    }
+}
+
+/// Converts an error of the crate `spatial` to 22023 or 0A000.
 pub(crate) fn sql_error(error: spatial::Error) -> Error {
     match error {
         spatial::Error::Invalid(message) => invalid_parameter_error(message),
         spatial::Error::Unsupported(feature) => not_yet(&feature),
-        spatial::Error::Interrupted => Error::new(SqlState::QUERY_CANCELED, "canceling statement due to user request"),
-        spatial::Error::OutOfMemory(bytes) => {
-            let message = format!("out of memory: an operation on geometries needs {} MiB", bytes >> 20);
-            Error::new(SqlState::OUT_OF_MEMORY, message)
-        }
     }
 }
 
@@ -274,7 +281,7 @@ pub(crate) fn space_of(type_oid: u32) -> Option<CoordinateSpace> {
 pub(super) fn cast_between(from: u32, to: u32) -> Option<&'static Cast> {
     /// The oids of these types differ between databases, so each cast has the oid 0.
     static CASTS: [([&str; 2], Cast); 8] = [
-        (["geometry", "geography"], (0, |value| convert(decode(value).and_then(systems::to_geography)))),
+        (["geometry", "geography"], (0, |value| compute(|| systems::to_geography(decode(value)?)?.into_value()))),
         (["geography", "geometry"], (0, |value| Ok(value.clone()))),
         (["geometry", "box2d"], (0, |value| to_box(value, false))),
         (["geometry", "box3d"], (0, |value| to_box(value, true))),

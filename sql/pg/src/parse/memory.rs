@@ -26,10 +26,8 @@ type RoomCheck = fn(usize) -> Result<()>;
 static ROOM_CHECK: OnceLock<RoomCheck> = OnceLock::new();
 
 /// Installs the check of the process's memory. Only the first call has an effect. Without a check, no text is refused.
-/// The operations on geometries use the same check.
 pub fn install_room_check(check: RoomCheck) {
     ROOM_CHECK.get_or_init(|| check);
-    spatial::memory::install_room_check(|bytes| ROOM_CHECK.get().is_none_or(|check_room| check_room(bytes).is_ok()));
 }
 
 /// Fails with 53200 if the process lacks the memory to parse and plan `text`.

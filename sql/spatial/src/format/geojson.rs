@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{coordinates, join};
-use crate::{Axes, Error, Geometry, Kind, Position, Result, Shape, invalid, unsupported};
+use crate::{Axes, Error, Geometry, Kind, Position, Result, Shape, interrupt, invalid, unsupported};
 
 /// The bits of the options of `ST_AsGeoJSON`.
 const BOX: i32 = 1;
@@ -19,6 +19,11 @@ fn malformed() -> Error {
 
 /// Reads a geometry object. Without a `crs` it gets the SRID `default_srid`.
 pub fn parse(text: &str, default_srid: i32) -> Result<Geometry> {
+    /// The memory that the parser takes for an item, for an array and for an object, in bytes.
+    const PART_BYTES: [(char, usize); 3] = [(',', 80), ('[', 128), ('{', 700)];
+
+    let part_bytes: usize = PART_BYTES.iter().map(|(mark, bytes)| text.matches(*mark).count() * bytes).sum();
+    interrupt::allocate(4 * text.len() + part_bytes);
     let object: Value = serde_json::from_str(&quote_numbers(text)).map_err(|_| malformed())?;
     let mut axes = Axes::XY;
     let shape = read_object(&object, &mut axes)?;
@@ -38,6 +43,7 @@ fn quote_numbers(text: &str) -> String {
     let mut is_escaped = false;
     let mut is_in_number = false;
     for letter in text.chars() {
+        interrupt::step();
         let is_number =
             !is_in_string && (letter.is_ascii_digit() || letter == '-' || (is_in_number && "+.eE".contains(letter)));
         if std::mem::replace(&mut is_in_number, is_number) != is_number {
@@ -57,7 +63,7 @@ fn member<'a>(object: &'a Value, name: &str) -> Result<&'a Value> {
 }
 
 fn items<T>(array: &Value, item: impl FnMut(&Value) -> Result<T>) -> Result<Vec<T>> {
-    array.as_array().ok_or_else(malformed)?.iter().map(item).collect()
+    interrupt::try_collect(array.as_array().ok_or_else(malformed)?.iter().map(item))
 }
 
 fn read_object(object: &Value, axes: &mut Axes) -> Result<Shape> {

@@ -9,7 +9,7 @@ pub mod wkb;
 pub mod wkt;
 pub mod xml;
 
-use crate::{Axes, Bounds, Geometry, Position, Result, Shape, invalid};
+use crate::{Axes, Bounds, Geometry, Position, Result, Shape, interrupt, invalid};
 
 /// The number of decimal places of most text formats.
 pub const DEFAULT_DECIMALS: i32 = 15;
@@ -70,7 +70,14 @@ fn round_decimal(text: &str, decimals: usize) -> String {
 }
 
 fn join<T>(items: impl IntoIterator<Item = T>, separator: &str, write: impl FnMut(T) -> String) -> String {
-    Vec::from_iter(items.into_iter().map(write)).join(separator)
+    let mut text = String::new();
+    for (at, item) in items.into_iter().map(write).enumerate() {
+        let length = text.len() + separator.len() + item.len();
+        interrupt::allocate(if length > text.capacity() { 2 * length } else { 0 });
+        text.push_str(if at == 0 { "" } else { separator });
+        text.push_str(&item);
+    }
+    text
 }
 
 /// Writes the coordinates of a position with `separator` between them.
@@ -82,7 +89,7 @@ fn coordinates(position: Position, axes: Axes, decimals: i32, separator: &str) -
 pub fn parse_box(text: &str, has_z: bool) -> Result<Bounds> {
     let corner = |text: &str| {
         let numbers = text.split_ascii_whitespace().map(|word| word.parse::<f64>().ok().filter(|at| at.is_finite()));
-        match numbers.collect::<Option<Vec<_>>>()?[..] {
+        match numbers.take(4).collect::<Option<Vec<_>>>()?[..] {
             [x, y] => Some(Bounds::at([x, y, 0.0])),
             [x, y, z] if has_z => Some(Bounds::at([x, y, z])),
             _ => None,
@@ -143,6 +150,7 @@ pub fn geohash(shape: &Shape, characters: i32) -> Result<Option<String>> {
 pub fn geohash_cell(hash: &str, characters: Option<usize>) -> Result<Bounds> {
     let mut cell = WORLD;
     for (place, letter) in hash.chars().take(characters.unwrap_or(usize::MAX)).enumerate() {
+        interrupt::step();
         let code = GEOHASH_ALPHABET.iter().position(|other| char::from(*other) == letter.to_ascii_lowercase());
         let code = code.ok_or_else(|| invalid(format!("Invalid character '{letter}' in a geohash")))?;
 

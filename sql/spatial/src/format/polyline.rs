@@ -1,6 +1,6 @@
 //! Google's encoded polylines: the steps in latitude and longitude, in groups of five bits.
 
-use crate::{Geometry, Kind, Position, Result, Shape, check_position_count, invalid, reference::WGS84};
+use crate::{Geometry, Kind, Position, Result, Shape, check_position_count, interrupt, invalid, reference::WGS84};
 
 /// What is added to a group to make it a printable character.
 const OFFSET: u8 = 63;
@@ -55,7 +55,7 @@ pub fn parse(text: &str, decimals: i32) -> Result<Geometry> {
         bits |= u64::from(group & !CONTINUES) << shift;
         shift += 5;
         if group & CONTINUES == 0 {
-            steps.push(((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()) as f64);
+            interrupt::push(&mut steps, ((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()) as f64);
             check_position_count("ST_LineFromEncodedPolyline", steps.len() as f64 / 2.0)?;
             bits = 0;
             shift = 0;
@@ -69,7 +69,7 @@ pub fn parse(text: &str, decimals: i32) -> Result<Geometry> {
     let mut cursor = Position::default();
     for [north, east] in steps.as_chunks().0 {
         cursor = Position::xy(cursor.x + east, cursor.y + north);
-        line.push(Position::xy(cursor.x / scale(decimals), cursor.y / scale(decimals)));
+        interrupt::push(&mut line, Position::xy(cursor.x / scale(decimals), cursor.y / scale(decimals)));
     }
     line.dedup();
     Geometry::new(Shape::Line(line)).with_srid(WGS84)

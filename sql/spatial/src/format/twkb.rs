@@ -2,7 +2,9 @@
 
 use prost::encoding::{decode_varint, encode_varint};
 
-use crate::{Axes, Error, Geometry, Kind, Position, Result, Shape, check_position_count, invalid, shape::MAX_DEPTH};
+use crate::{
+    Axes, Error, Geometry, Kind, Position, Result, Shape, check_position_count, interrupt, invalid, shape::MAX_DEPTH,
+};
 
 /// The bits of a header's second byte.
 const HAS_BOX: u8 = 1;
@@ -193,7 +195,7 @@ impl Reader<'_> {
     fn repeat<T>(&mut self, count: u64, mut item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         self.item_count = self.item_count.saturating_add(count);
         check_position_count("ST_GeomFromTWKB", self.item_count as f64)?;
-        (0..count).map(|_| item(self)).collect()
+        interrupt::try_collect((0..count).map(|_| item(self)))
     }
 
     fn object(&mut self, depth: usize) -> Result<Shape> {

@@ -1,12 +1,14 @@
 //! Well-known binary: that of ISO 13249-3, and PostGIS's extended form with an SRID (EWKB). Tables store EWKB in
 //! little-endian order.
 
-use crate::{Axes, Geometry, Kind, Position, Result, Shape, invalid, shape::MAX_DEPTH, unsupported};
+use crate::{Axes, Geometry, Kind, Position, Result, Shape, interrupt, invalid, shape::MAX_DEPTH, unsupported};
 
 /// The flags in the type code of EWKB.
 const HAS_Z: u32 = 1 << 31;
 const HAS_M: u32 = 1 << 30;
 const HAS_SRID: u32 = 1 << 29;
+/// So many bytes are converted from or to hexadecimal digits at once.
+const CHUNK_BYTES: usize = 1 << 16;
 
 /// Reads WKB or EWKB. It accepts short lines and open rings, which some functions return.
 pub fn parse(bytes: &[u8]) -> Result<Geometry> {
@@ -17,13 +19,36 @@ pub fn parse(bytes: &[u8]) -> Result<Geometry> {
 /// Like [`parse`], for hexadecimal digits.
 pub fn from_hex(text: &str) -> Result<Geometry> {
     let mut bytes = vec![0_u8; text.len() / 2];
-    hex::decode_to_slice(text, &mut bytes).map_err(|_| invalid("invalid hexadecimal digits in a geometry"))?;
+    let malformed = || invalid("invalid hexadecimal digits in a geometry");
+    if !text.len().is_multiple_of(2) {
+        return Err(malformed());
+    }
+
+    for (digits, chunk) in text.as_bytes().chunks(2 * CHUNK_BYTES).zip(bytes.chunks_mut(CHUNK_BYTES)) {
+        interrupt::steps(chunk.len());
+        hex::decode_to_slice(digits, chunk).map_err(|_| malformed())?;
+    }
     parse(&bytes)
 }
 
 /// Writes the output of the types `geometry` and `geography`: EWKB in hexadecimal digits.
 pub fn to_hex(geometry: &Geometry) -> String {
-    hex::encode_upper(write(geometry, true, true))
+    hex_digits(&write(geometry, true, true))
+}
+
+/// Writes bytes as upper-case hexadecimal digits.
+pub fn hex_digits(bytes: &[u8]) -> String {
+    if bytes.len() <= CHUNK_BYTES {
+        return hex::encode_upper(bytes);
+    }
+
+    interrupt::allocate(2 * bytes.len());
+    let mut text = String::with_capacity(2 * bytes.len());
+    for chunk in bytes.chunks(CHUNK_BYTES) {
+        interrupt::steps(chunk.len());
+        text.push_str(&hex::encode_upper(chunk));
+    }
+    text
 }
 
 /// Writes EWKB if `is_extended`, and otherwise ISO's WKB, which has no SRID.
@@ -58,7 +83,7 @@ impl Reader<'_> {
 
     /// Reads a count and as many items. A false count fails at the end of the bytes, because each item takes some.
     fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
-        (0..u32::from_le_bytes(self.take()?)).map(|_| item(self)).collect()
+        interrupt::try_collect((0..u32::from_le_bytes(self.take()?)).map(|_| item(self)))
     }
 
     fn geometry(&mut self, depth: usize) -> Result<Geometry> {
@@ -114,6 +139,9 @@ impl Writer {
         if !self.is_little_endian {
             little_endian.reverse();
         }
+        if self.bytes.len() + N > self.bytes.capacity() {
+            interrupt::allocate(2 * self.bytes.len());
+        }
         self.bytes.extend_from_slice(&little_endian);
     }
 
@@ -128,6 +156,7 @@ impl Writer {
 
     fn shape(&mut self, shape: &Shape, srid: i32) {
         const EMPTY: Position = Position { x: f64::NAN, y: f64::NAN, z: f64::NAN, m: f64::NAN };
+        interrupt::step();
         let (z, m) = if self.is_extended { (HAS_Z, HAS_M) } else { (1000, 2000) };
         let flags = [(self.axes.has_z, z), (self.axes.has_m, m), (srid != 0, HAS_SRID)];
         let code = shape.kind() as u32 + flags.iter().map(|(is_set, flag)| u32::from(*is_set) * flag).sum::<u32>();

@@ -1,7 +1,7 @@
 //! Well-known text: that of ISO 13249-3, and PostGIS's extended form with an SRID (EWKT).
 
 use super::{coordinates, join};
-use crate::{Axes, Error, Geometry, Kind, Position, Result, Shape, invalid, shape::MAX_DEPTH};
+use crate::{Axes, Error, Geometry, Kind, Position, Result, Shape, interrupt, invalid, shape::MAX_DEPTH};
 
 fn syntax_error() -> Error {
     invalid("parse error - invalid geometry")
@@ -69,7 +69,7 @@ impl<'a> Parser<'a> {
             Some(self.take_while(|letter| letter.is_ascii_alphanumeric() || "+-.".contains(letter)))
                 .filter(|word| !word.is_empty())
         });
-        let numbers = words.map(|word| word.parse::<f64>().map_err(|_| syntax_error())).collect::<Result<Vec<_>>>()?;
+        let numbers = interrupt::try_collect(words.map(|word| word.parse::<f64>().map_err(|_| syntax_error())))?;
 
         let (position, axes) = match numbers[..] {
             [x, y] => (Position::xy(x, y), Axes::XY),
@@ -91,7 +91,7 @@ impl<'a> Parser<'a> {
         self.expect("(")?;
         let mut items = vec![item(self)?];
         while self.eat(",") {
-            items.push(item(self)?);
+            interrupt::push(&mut items, item(self)?);
         }
         self.expect(")").map(|()| items)
     }

@@ -2,7 +2,9 @@
 
 use roxmltree::{Document, Node};
 
-use crate::{Axes, Error, Geometry, Kind, Position, Result, Shape, edit, invalid, reference::WGS84, unsupported};
+use crate::{
+    Axes, Error, Geometry, Kind, Position, Result, Shape, edit, interrupt, invalid, reference::WGS84, unsupported,
+};
 
 /// The greatest depth of nested elements. It bounds the recursion of the XML parser.
 const MAX_DEPTH: usize = 100;
@@ -50,6 +52,7 @@ fn parse(text: &str, format: &'static str) -> Result<Geometry> {
 fn check_tags(text: &str) -> Result<()> {
     let mut attribute_counts = Vec::new();
     for markup in text.split('<').skip(1) {
+        interrupt::step();
         match markup.bytes().next() {
             Some(b'/') => _ = attribute_counts.pop(),
             // These could hide what looks like an end tag.
@@ -201,6 +204,7 @@ impl Reader {
     }
 
     fn position(&mut self, words: &[&str]) -> Result<Position> {
+        interrupt::step();
         let numbers = words.iter().map(|word| word.parse().ok().filter(|number: &f64| number.is_finite()));
         self.has_z &= words.len() == 3;
         match numbers.collect::<Option<Vec<_>>>().as_deref() {

@@ -15,9 +15,10 @@ use geo::{
 
 use super::{check_crossing_count, place_key};
 use crate::{
-    Interrupt, Position, Result, Shape,
+    Position, Result, Shape,
     box_tree::BoxIndex,
     construct::signed_area,
+    interrupt::{self, CountedOrder},
     overlay::{self, PointKey},
     planar::{coord, line_string},
 };
@@ -130,12 +131,12 @@ impl Graph {
     }
 
     /// Returns the bounded faces. Lines with the same face on both sides, and rings that cross themselves, are left out.
-    pub fn faces(&self, interrupt: Interrupt) -> Result<Vec<Face>> {
+    pub fn faces(&self) -> Result<Vec<Face>> {
         let mut shells = Vec::new();
         let mut holes = Vec::new();
         for ring in self.cycles().iter().map(|cycle| self.path(cycle)) {
-            interrupt()?;
-            check_crossing_count(&Vec::from_iter(line_string(&ring).lines()), interrupt)?;
+            interrupt::step();
+            check_crossing_count(&Vec::from_iter(line_string(&ring).lines()))?;
             if ring.len() >= 4 && overlay::is_simple(&Shape::Line(ring.clone()))? {
                 if signed_area(&ring) < 0.0 { shells.push(ring) } else { holes.push(ring) }
             }
@@ -149,11 +150,11 @@ impl Graph {
         // A hole belongs to the smallest shell around it. One without a shell is the outline of a part of the graph.
         let mut faces = Vec::from_iter(shells.into_iter().map(|shell| vec![shell]));
         for hole in holes {
-            interrupt()?;
+            interrupt::step();
             let hole_box = bounds(&hole);
             let candidates = index.overlapping(hole_box).filter(|at| boxes[*at] != hole_box);
             let around = candidates.filter(|at| boxes[*at].contains(hole_box) && encloses(&faces[*at][0], &hole));
-            if let Some(at) = around.min_by(|one, other| areas[*one].total_cmp(&areas[*other])) {
+            if let Some(at) = around.min_by(|one, other| areas[*one].counted_cmp(&areas[*other])) {
                 faces[at].push(hole);
             }
         }
@@ -206,7 +207,8 @@ fn compare_departures([start, one]: [Position; 2], [other_start, other]: [Positi
 /// share decides.
 fn encloses(shell: &[Position], ring: &[Position]) -> bool {
     let shell = line_string(shell);
-    let own_vertex = ring.iter().map(coord).find(|vertex| !shell.0.contains(vertex));
+    let own_vertex =
+        ring.iter().map(coord).inspect(|_| interrupt::steps(shell.0.len())).find(|vertex| !shell.0.contains(vertex));
     own_vertex.is_some_and(|vertex| coord_pos_relative_to_ring(vertex, &shell) != CoordPos::Outside)
 }
 
@@ -221,7 +223,7 @@ pub(super) fn alternate_faces(faces: Vec<Face>) -> Vec<Face> {
     // A face is smaller than the one whose hole it fills, so that one is decided first.
     let areas = Vec::from_iter(faces.iter().map(|face| -signed_area(&face[0])));
     let mut order = Vec::from_iter(0..faces.len());
-    order.sort_by(|one, other| areas[*other].total_cmp(&areas[*one]));
+    order.sort_by(|one, other| areas[*other].counted_cmp(&areas[*one]));
 
     let mut is_kept = vec![true; faces.len()];
     for at in order {

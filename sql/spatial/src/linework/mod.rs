@@ -24,7 +24,7 @@ use self::{
 };
 pub(crate) use self::{noding::check_crossing_count, snapping::snap_round};
 use crate::{
-    Axes, Bounds, Geometry, Interrupt, Kind, Position, Result, Shape, construct, invalid,
+    Axes, Bounds, Geometry, Kind, Position, Result, Shape, construct, interrupt, invalid,
     overlay::{self, OverlayOperation, contours, edge_key, key, overlay_areas},
     planar::{self, PlanarComponents, coord, position, segment, segment_bounds},
     unsupported,
@@ -45,14 +45,14 @@ fn refuse_z(function: &str, geometry: &Geometry) -> Result<()> {
 
 /// Fails for a polygon whose inside depends on the algorithm: its rings cross or run along each other, or a hole lies
 /// outside the shell or in another hole. Rings that only touch are accepted, although that can be invalid too.
-pub(crate) fn refuse_ambiguous_polygon(function: &str, polygon: &Shape, interrupt: Interrupt) -> Result<()> {
+pub(crate) fn refuse_ambiguous_polygon(function: &str, polygon: &Shape) -> Result<()> {
     /// The error of a computed area, relative to the area of the polygon's box.
     const AREA_ERROR: f64 = 1e-9;
 
     let Some(Bounds { min, max }) = polygon.bounds() else { return Ok(()) };
     let refusal = || unsupported(format!("{function} of an invalid polygon"));
     let components = PlanarComponents::of(polygon);
-    if noding::has_crossing_or_overlap(&components.segments(), interrupt)? {
+    if noding::has_crossing_or_overlap(&components.segments()) {
         return Err(refusal());
     }
 
@@ -62,7 +62,7 @@ pub(crate) fn refuse_ambiguous_polygon(function: &str, polygon: &Shape, interrup
     let operands = [contours(&components), Vec::new()];
     let tolerance = AREA_ERROR * (max[0] - min[0]) * (max[1] - min[1]);
     for fill in [FillRule::NonZero, FillRule::Positive] {
-        let filled = Shape::collection(overlay_areas(&operands, OverlayOperation::Union, fill, true));
+        let filled = Shape::collection(overlay_areas(&operands, OverlayOperation::Union, fill, true)?);
         if (planar::area(&filled) - ring_sum).abs() > tolerance {
             return Err(refusal());
         }
@@ -72,16 +72,16 @@ pub(crate) fn refuse_ambiguous_polygon(function: &str, polygon: &Shape, interrup
 
 /// Returns the faces between the lines and rings of a shape. Fails if two lines begin or end along each other, or if
 /// the outlines of faces cross. The faces that PostGIS finds then depend on the order of the lines.
-fn faces_between(function: &str, shape: &Shape, interrupt: Interrupt) -> Result<Vec<Face>> {
+fn faces_between(function: &str, shape: &Shape) -> Result<Vec<Face>> {
     let graph = Graph::new(lines_of(shape));
     if graph.has_coincident_edges() {
         return Err(unsupported(format!("{function} of duplicated or overlapping lines")));
     }
 
-    let faces = graph.faces(interrupt)?;
+    let faces = graph.faces()?;
     let sides = faces.iter().flatten().flat_map(|ring| ring.windows(2)).map(|ends| segment(ends[0], ends[1]));
     let distinct_sides = BTreeMap::from_iter(sides.map(|side| (edge_key(side).0, side)));
-    if noding::has_crossing_or_overlap(&Vec::from_iter(distinct_sides.into_values()), interrupt)? {
+    if noding::has_crossing_or_overlap(&Vec::from_iter(distinct_sides.into_values())) {
         return Err(unsupported(format!("{function} of rings that cross or overlap without a node")));
     }
     Ok(faces)
@@ -109,7 +109,7 @@ pub fn merge(geometry: Geometry, are_directed: bool) -> Geometry {
 }
 
 /// Implements `ST_Node`: cuts lines where they meet, and keeps a common stretch once. Fails for other kinds, and with Z.
-pub fn node(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
+pub fn node(geometry: &Geometry) -> Result<Geometry> {
     if geometry.shape.dimension() != 1 {
         return Err(invalid("Noding geometries of dimension != 1 is unsupported"));
     }
@@ -118,28 +118,28 @@ pub fn node(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
     }
     refuse_z("ST_Node", geometry)?;
 
-    let mut graph = NodedSegments::new(&Vec::from_iter(lines_of(&geometry.shape)), interrupt)?.graph();
+    let mut graph = NodedSegments::new(&Vec::from_iter(lines_of(&geometry.shape)))?.graph();
     graph.separate_at(geometry.shape.paths().into_iter().flat_map(|line| [line[0], line[line.len() - 1]]));
     Ok(geometry.with_flat(Shape::simplest(line_shapes(graph.merged_lines(false)), Kind::GeometryCollection)))
 }
 
 /// Implements `ST_Polygonize`: the faces between lines that meet only at their ends. Fails for duplicated lines, and
 /// for rings that cross each other.
-pub fn polygonize(geometry: Geometry, interrupt: Interrupt) -> Result<Geometry> {
+pub fn polygonize(geometry: Geometry) -> Result<Geometry> {
     let geometry = geometry.without_m();
-    let faces = faces_between("ST_Polygonize", &geometry.shape, interrupt)?;
+    let faces = faces_between("ST_Polygonize", &geometry.shape)?;
     Ok(geometry.with(Shape::Multi(Kind::GeometryCollection, faces.into_iter().map(Shape::Polygon).collect())))
 }
 
 /// Implements `ST_BuildArea`: the union of the faces, in which inner rings are holes. Returns `None` without a face.
 /// Fails like [`polygonize`].
-pub fn build_area(geometry: Geometry, interrupt: Interrupt) -> Result<Option<Geometry>> {
+pub fn build_area(geometry: Geometry) -> Result<Option<Geometry>> {
     if geometry.shape.is_empty() {
         return Ok(Some(geometry.with_flat(Shape::empty(Kind::Polygon))));
     }
 
     let geometry = geometry.without_m();
-    let faces = graph::alternate_faces(faces_between("ST_BuildArea", &geometry.shape, interrupt)?);
+    let faces = graph::alternate_faces(faces_between("ST_BuildArea", &geometry.shape)?);
     let mut faces = Vec::from_iter(faces.into_iter().map(Shape::Polygon));
     if faces.len() < 2 {
         return Ok(faces.pop().map(|face| geometry.with(face)));
@@ -149,7 +149,7 @@ pub fn build_area(geometry: Geometry, interrupt: Interrupt) -> Result<Option<Geo
 
 /// Implements `ST_Split`: cuts lines at points, lines or rings, and polygons at lines. Fails for other kinds, if a line
 /// runs along the blade, for a polygon without a definite inside, and with Z unless the blade has points.
-pub fn split(geometry: &Geometry, blade: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
+pub fn split(geometry: &Geometry, blade: &Geometry) -> Result<Geometry> {
     geometry.check_same_srid(blade)?;
     let is_at_points = blade.shape.dimension() == 0;
     if !is_at_points {
@@ -159,20 +159,20 @@ pub fn split(geometry: &Geometry, blade: &Geometry, interrupt: Interrupt) -> Res
 
     let mut pieces = Vec::new();
     for part in geometry.shape.parts() {
-        interrupt()?;
+        interrupt::step();
         match (part, blade.shape.kind()) {
             (Shape::Line(line), Kind::Point) => {
                 let halves = blade.shape.positions().find_map(|point| split_at_point(line, point));
                 pieces.extend(line_shapes(halves.map_or_else(|| vec![line.clone()], Vec::from)));
             }
             (Shape::Line(line), Kind::MultiPoint) => {
-                pieces.extend(line_shapes(split_at_points(line, &blade.shape, interrupt)?));
+                pieces.extend(line_shapes(split_at_points(line, &blade.shape)));
             }
             (Shape::Line(_), kind) if kind != Kind::GeometryCollection => {
-                pieces.extend(split_line(part, &blade.shape, interrupt)?)
+                pieces.extend(split_line(part, &blade.shape)?)
             }
             (Shape::Polygon(_), Kind::LineString | Kind::MultiLineString) => {
-                pieces.extend(split_polygon(part, &blade.shape, interrupt)?);
+                pieces.extend(split_polygon(part, &blade.shape)?);
             }
             (_, kind) => {
                 return Err(invalid(format!("Splitting a {} by a {} is unsupported", part.kind().name(), kind.name())));
@@ -185,12 +185,12 @@ pub fn split(geometry: &Geometry, blade: &Geometry, interrupt: Interrupt) -> Res
 }
 
 /// The second half of a piece takes its place, and the first goes to the end, which gives the order of PostGIS.
-fn split_at_points(line: &[Position], points: &Shape, interrupt: Interrupt) -> Result<Vec<Vec<Position>>> {
+fn split_at_points(line: &[Position], points: &Shape) -> Vec<Vec<Position>> {
     let mut pieces = vec![line.to_vec()];
     for point in points.positions() {
         let mut at = 0;
         while at < pieces.len() {
-            interrupt()?;
+            interrupt::step();
             if let Some([first, second]) = split_at_point(&pieces[at], point) {
                 pieces[at] = second;
                 pieces.push(first);
@@ -198,7 +198,7 @@ fn split_at_points(line: &[Position], points: &Shape, interrupt: Interrupt) -> R
             at += 1;
         }
     }
-    Ok(pieces)
+    pieces
 }
 
 /// Returns whether a point lies on a segment. The products are rounded as in PostGIS, so that the same computed
@@ -222,9 +222,9 @@ fn split_at_point(line: &[Position], point: Position) -> Option<[Vec<Position>; 
     Some([[&line[..=at], &[cut]].concat(), [&[cut], &line[rest..]].concat()])
 }
 
-fn split_line(line: &Shape, blade: &Shape, interrupt: Interrupt) -> Result<Vec<Shape>> {
+fn split_line(line: &Shape, blade: &Shape) -> Result<Vec<Shape>> {
     let blade = Shape::Multi(Kind::MultiLineString, line_shapes(lines_of(blade).collect()));
-    check_crossing_count(&[line, &blade].map(|shape| PlanarComponents::of(shape).segments()).concat(), interrupt)?;
+    check_crossing_count(&[line, &blade].map(|shape| PlanarComponents::of(shape).segments()).concat())?;
     if planar::relate(line, &blade)?.starts_with('1') {
         return Err(invalid("Splitter line has linear intersection with input"));
     }
@@ -233,8 +233,8 @@ fn split_line(line: &Shape, blade: &Shape, interrupt: Interrupt) -> Result<Vec<S
     Ok(pieces.shape.parts().into_iter().cloned().collect())
 }
 
-fn split_polygon(polygon: &Shape, blade: &Shape, interrupt: Interrupt) -> Result<Vec<Shape>> {
-    refuse_ambiguous_polygon("ST_Split", polygon, interrupt)?;
+fn split_polygon(polygon: &Shape, blade: &Shape) -> Result<Vec<Shape>> {
+    refuse_ambiguous_polygon("ST_Split", polygon)?;
 
     let area = PlanarComponents::of(polygon);
     let is_inside = |face: &Shape| {
@@ -244,8 +244,8 @@ fn split_polygon(polygon: &Shape, blade: &Shape, interrupt: Interrupt) -> Result
 
     let lines = Vec::from_iter(lines_of(polygon).chain(lines_of(blade)));
     let mut pieces = Vec::new();
-    for face in NodedSegments::new(&lines, interrupt)?.graph().faces(interrupt)? {
-        interrupt()?;
+    for face in NodedSegments::new(&lines)?.graph().faces()? {
+        interrupt::step();
         pieces.extend(Some(Shape::Polygon(face)).filter(is_inside));
     }
     Ok(pieces)
@@ -253,22 +253,22 @@ fn split_polygon(polygon: &Shape, blade: &Shape, interrupt: Interrupt) -> Result
 
 /// Implements `ST_MakeValid`, which loses no vertex. The area of rings is what an odd number of them enclose. What has
 /// collapsed becomes a line or a point. The result has no M. Fails if a geometry with Z needs a repair.
-pub fn make_valid(geometry: &Geometry, interrupt: Interrupt) -> Result<Geometry> {
+pub fn make_valid(geometry: &Geometry) -> Result<Geometry> {
     if planar::invalidity(&geometry.shape).is_none() {
         return Ok(geometry.clone().without_m());
     }
     refuse_z("ST_MakeValid", geometry)?;
 
-    let shape = match (repair(&geometry.shape, interrupt)?, &geometry.shape) {
+    let shape = match (repair(&geometry.shape)?, &geometry.shape) {
         (repaired, Shape::Multi(..)) => construct::multi(repaired),
         (repaired, _) => repaired,
     };
     Ok(geometry.with(shape).with_axes(Axes::XY, Position::default()))
 }
 
-fn repair(shape: &Shape, interrupt: Interrupt) -> Result<Shape> {
+fn repair(shape: &Shape) -> Result<Shape> {
     if let Shape::Multi(kind @ Kind::GeometryCollection, members) = shape {
-        let members = members.iter().map(|member| repair(member, interrupt));
+        let members = members.iter().map(repair);
         return Ok(Shape::Multi(*kind, members.collect::<Result<_>>()?));
     }
     if planar::invalidity(shape).is_none() {
@@ -283,7 +283,7 @@ fn repair(shape: &Shape, interrupt: Interrupt) -> Result<Shape> {
     let mut groups = if shape.dimension() == 2 {
         let outlines = PlanarComponents::of(&Shape::collection(line_shapes(lines.clone())));
         points.retain(|at| !outlines.extent_covers(coord(at)));
-        Vec::from(repair_rings(&lines, interrupt)?)
+        Vec::from(repair_rings(&lines)?)
     } else {
         vec![line_shapes(lines)]
     };
@@ -295,21 +295,21 @@ fn repair(shape: &Shape, interrupt: Interrupt) -> Result<Shape> {
 }
 
 /// Returns the polygons of rings, and the lines that bound none of them.
-fn repair_rings(rings: &[Vec<Position>], interrupt: Interrupt) -> Result<[Vec<Shape>; 2]> {
+fn repair_rings(rings: &[Vec<Position>]) -> Result<[Vec<Shape>; 2]> {
     let odd_area = |rings: Vec<Shape>| {
         let rings = contours(&PlanarComponents::of(&Shape::collection(rings)));
         overlay_areas(&[rings, Vec::new()], OverlayOperation::Union, FillRule::EvenOdd, true)
     };
 
-    let mut pieces = NodedSegments::new(rings, interrupt)?;
+    let mut pieces = NodedSegments::new(rings)?;
     if !pieces.has_overlaps {
-        return Ok([odd_area(rings.iter().map(|ring| Shape::Polygon(vec![ring.clone()])).collect()), Vec::new()]);
+        return Ok([odd_area(rings.iter().map(|ring| Shape::Polygon(vec![ring.clone()])).collect())?, Vec::new()]);
     }
 
     // A stretch that rings share counts once. Each round takes the outline of an area off the remaining pieces.
     let mut outline = Vec::new();
     loop {
-        let faces = graph::alternate_faces(pieces.graph().faces(interrupt)?);
+        let faces = graph::alternate_faces(pieces.graph().faces()?);
         if faces.is_empty() {
             break;
         }
@@ -323,7 +323,7 @@ fn repair_rings(rings: &[Vec<Position>], interrupt: Interrupt) -> Result<[Vec<Sh
     }
 
     let line = |piece: &Line| Shape::Line(vec![position(piece.start), position(piece.end)]);
-    Ok([odd_area(outline), pieces.segments.iter().map(line).collect()])
+    Ok([odd_area(outline)?, pieces.segments.iter().map(line).collect()])
 }
 
 /// Returns the bits of a position's X and Y.

@@ -6,9 +6,11 @@ use geo::{Coord, Line, LineIntersection, line_intersection::line_intersection};
 
 use super::graph::Graph;
 use crate::{
-    Bounds, Interrupt, Position, Result,
+    Bounds, Position, Result,
     box_tree::BoxIndex,
-    check_position_count, invalid,
+    check_position_count,
+    interrupt::{self, CountedOrder},
+    invalid,
     overlay::edge_key,
     planar::{count_crossings, nearest_fraction, position, segment, segment_bounds},
 };
@@ -20,34 +22,33 @@ const PIECE_COST: f64 = 10.0;
 /// The greatest number of crossings that [`check_crossing_count`] accepts.
 const MAX_CROSSINGS: usize = 1_000_000;
 
-/// Fails if more than a million pairs of segments meet. It goes before an overlay, which keeps each crossing in memory
-/// and cannot be interrupted.
-pub(crate) fn check_crossing_count(segments: &[Line], interrupt: Interrupt) -> Result<()> {
+/// Fails if more than a million pairs of segments meet. It goes before algorithms that keep each crossing in memory.
+pub(crate) fn check_crossing_count(segments: &[Line]) -> Result<()> {
     if segments.len().saturating_pow(2) / 2 <= MAX_CROSSINGS {
         return Ok(());
     }
 
-    if count_crossings(segments, MAX_CROSSINGS, interrupt)? > MAX_CROSSINGS {
+    if count_crossings(segments, MAX_CROSSINGS) > MAX_CROSSINGS {
         return Err(invalid(format!("the geometry has more than {MAX_CROSSINGS} crossings")));
     }
     Ok(())
 }
 
 /// Returns whether two segments cross at an inner point of both, or have a stretch in common.
-pub(super) fn has_crossing_or_overlap(segments: &[Line], interrupt: Interrupt) -> Result<bool> {
+pub(super) fn has_crossing_or_overlap(segments: &[Line]) -> bool {
     let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
     for (at, line) in segments.iter().copied().enumerate() {
-        interrupt()?;
+        interrupt::step();
         let later = index.overlapping(segment_bounds(line)).filter(|other| *other > at);
         let is_conflict = |meeting: LineIntersection<f64>| match meeting {
             LineIntersection::SinglePoint { is_proper, .. } => is_proper,
             LineIntersection::Collinear { intersection } => intersection.start != intersection.end,
         };
         if later.filter_map(|other| line_intersection(line, segments[other])).any(is_conflict) {
-            return Ok(true);
+            return true;
         }
     }
-    Ok(false)
+    false
 }
 
 /// Distinct segments that meet only at their ends.
@@ -59,7 +60,7 @@ pub(super) struct NodedSegments {
 
 impl NodedSegments {
     /// Cuts the segments of paths. Fails if they cross half a million times.
-    pub fn new(paths: &[Vec<Position>], interrupt: Interrupt) -> Result<Self> {
+    pub fn new(paths: &[Vec<Position>]) -> Result<Self> {
         let all = paths.iter().flat_map(|path| path.windows(2)).map(|ends| segment(ends[0], ends[1]));
         let segments = Vec::from_iter(all.filter(|line| line.start != line.end));
         let index = BoxIndex::new(segments.iter().copied().map(segment_bounds).enumerate());
@@ -67,7 +68,7 @@ impl NodedSegments {
         let mut nodes = NodeIndex::new(&segments);
         let mut pieces = Vec::new();
         for (at, line) in segments.iter().copied().enumerate() {
-            interrupt()?;
+            interrupt::step();
 
             let mut cuts = Vec::new();
             for other in index.overlapping(segment_bounds(line)).filter(|other| *other != at) {
@@ -85,11 +86,13 @@ impl NodedSegments {
             }
 
             cuts.retain(|cut| *cut != line.start && *cut != line.end);
-            cuts.sort_by(|one, other| nearest_fraction(line, *one).total_cmp(&nearest_fraction(line, *other)));
+            cuts.sort_by(|one, other| nearest_fraction(line, *one).counted_cmp(&nearest_fraction(line, *other)));
             cuts.dedup();
 
             let vertices = [&[line.start][..], &cuts, &[line.end]].concat();
-            pieces.extend(vertices.windows(2).map(|ends| Line::new(ends[0], ends[1])));
+            for ends in vertices.windows(2) {
+                interrupt::push(&mut pieces, Line::new(ends[0], ends[1]));
+            }
             check_position_count("noding", (pieces.len() - at) as f64 * PIECE_COST)?;
         }
 
@@ -100,6 +103,7 @@ impl NodedSegments {
     }
 
     pub fn graph(&self) -> Graph {
+        interrupt::allocate(self.segments.len() * PIECE_COST as usize * size_of::<Position>());
         Graph::new(self.segments.iter().map(|piece| vec![position(piece.start), position(piece.end)]))
     }
 }

@@ -7,9 +7,11 @@ use i_overlay::core::fill_rule::FillRule;
 
 use super::{place_key, refuse_z};
 use crate::{
-    Axes, Geometry, Interrupt, Kind, Position, Result, Shape,
+    Axes, Geometry, Kind, Position, Result, Shape,
     box_tree::BoxIndex,
-    check_position_count, construct, overlay,
+    check_position_count, construct,
+    interrupt::{self, CountedOrder},
+    overlay,
     planar::{self, coord, distance_from, nearest_fraction, segment, segment_bounds},
     shape::is_closed,
     unsupported,
@@ -17,7 +19,7 @@ use crate::{
 
 /// Implements `ST_Snap`: each vertex of `target` attracts the nearest vertex within `tolerance` of each path, or else
 /// the nearest segment. Fails for different SRIDs, with Z or NaN, and if it adds millions of vertices.
-pub fn snap(geometry: Geometry, target: &Geometry, tolerance: f64, interrupt: Interrupt) -> Result<Geometry> {
+pub fn snap(geometry: Geometry, target: &Geometry, tolerance: f64) -> Result<Geometry> {
     geometry.check_same_srid(target)?;
     refuse_z("ST_Snap", &geometry)?;
     refuse_z("ST_Snap", target)?;
@@ -35,9 +37,9 @@ pub fn snap(geometry: Geometry, target: &Geometry, tolerance: f64, interrupt: In
     let mut snap_path = |path: &mut Vec<Position>| {
         if outcome.is_ok() {
             let old_count = path.len();
-            let snapping = snap_path(path, &magnets, tolerance, interrupt);
+            snap_path(path, &magnets, tolerance);
             added_count += path.len() - old_count;
-            outcome = snapping.and(check_position_count("ST_Snap", added_count as f64));
+            outcome = check_position_count("ST_Snap", added_count as f64);
         }
     };
     geometry.shape.each_part(&mut |part| match part {
@@ -53,10 +55,10 @@ pub fn snap(geometry: Geometry, target: &Geometry, tolerance: f64, interrupt: In
     outcome.map(|()| geometry)
 }
 
-fn snap_path(path: &mut Vec<Position>, magnets: &[Position], tolerance: f64, interrupt: Interrupt) -> Result<()> {
+fn snap_path(path: &mut Vec<Position>, magnets: &[Position], tolerance: f64) {
     let is_ring = path.len() > 1 && is_closed(path);
     let nearest = |count: usize, gap: &dyn Fn(usize) -> f64| {
-        (0..count).filter(|at| gap(*at) < tolerance).min_by(|one, other| gap(*one).total_cmp(&gap(*other)))
+        (0..count).filter(|at| gap(*at) < tolerance).min_by(|one, other| gap(*one).counted_cmp(&gap(*other)))
     };
     let move_vertex = |path: &mut Vec<Position>, at: usize, to: Position| {
         let last = path.len() - 1;
@@ -67,14 +69,14 @@ fn snap_path(path: &mut Vec<Position>, magnets: &[Position], tolerance: f64, int
     };
 
     for magnet in magnets {
-        interrupt()?;
+        interrupt::step();
         if let Some(at) = nearest(path.len() - usize::from(is_ring), &|at| path[at].distance(*magnet)) {
             move_vertex(path, at, *magnet);
         }
     }
 
     for magnet in magnets {
-        interrupt()?;
+        interrupt::step();
         let side = |path: &[Position], at: usize| segment(path[at], path[at + 1]);
         let nearest_side = nearest(path.len().saturating_sub(1), &|at| distance_from(side(path, at), *magnet));
 
@@ -101,12 +103,11 @@ fn snap_path(path: &mut Vec<Position>, magnets: &[Position], tolerance: f64, int
         let place = neighbour.filter(is_nearer).unwrap_or(at);
         path.insert(place + 1, old);
     }
-    Ok(())
 }
 
 /// Implements `ST_ReducePrecision`: rounds X and Y to multiples of `size`, and keeps polygons valid. What collapses is
 /// left out. Fails for an invalid polygon, and for a polygon with Z.
-pub fn reduce_precision(geometry: Geometry, size: f64, interrupt: Interrupt) -> Result<Geometry> {
+pub fn reduce_precision(geometry: Geometry, size: f64) -> Result<Geometry> {
     if geometry.shape.is_empty() || size == 0.0 {
         return Ok(geometry);
     }
@@ -123,7 +124,7 @@ pub fn reduce_precision(geometry: Geometry, size: f64, interrupt: Interrupt) -> 
     geometry.shape.each_position(|at| [at.x, at.y] = [at.x, at.y].map(to_cells));
     geometry.check_limits()?;
 
-    geometry.shape = round_shape(geometry.shape, interrupt)?;
+    geometry.shape = round_shape(geometry.shape)?;
     geometry.shape.each_position(|at| [at.x, at.y] = [at.x, at.y].map(from_cells));
     Ok(geometry)
 }
@@ -135,13 +136,11 @@ fn round(at: Position) -> Position {
     Position { x: nearest(at.x), y: nearest(at.y), ..at }
 }
 
-fn round_shape(mut shape: Shape, interrupt: Interrupt) -> Result<Shape> {
+fn round_shape(mut shape: Shape) -> Result<Shape> {
     let kind = shape.kind();
     let mut parts = match shape {
-        Shape::Polygon(_) | Shape::Multi(Kind::MultiPolygon, _) => round_polygons(shape, interrupt)?,
-        Shape::Multi(_, members) => {
-            members.into_iter().map(|member| round_shape(member, interrupt)).collect::<Result<_>>()?
-        }
+        Shape::Polygon(_) | Shape::Multi(Kind::MultiPolygon, _) => round_polygons(shape)?,
+        Shape::Multi(_, members) => members.into_iter().map(round_shape).collect::<Result<_>>()?,
         _ => {
             shape.each_position(|at| *at = round(*at));
             shape.each_line(|line| line.dedup_by(|next, previous| next.coincides(*previous)));
@@ -154,18 +153,18 @@ fn round_shape(mut shape: Shape, interrupt: Interrupt) -> Result<Shape> {
     Ok(if kind == Kind::GeometryCollection { Shape::Multi(kind, parts) } else { Shape::simplest(parts, kind) })
 }
 
-fn round_polygons(mut shape: Shape, interrupt: Interrupt) -> Result<Vec<Shape>> {
+fn round_polygons(mut shape: Shape) -> Result<Vec<Shape>> {
     if planar::invalidity(&shape).is_some() {
         return Err(unsupported("ST_ReducePrecision of an invalid polygon"));
     }
 
     construct::orient(&mut shape, true);
-    overlay::integer_area(&snap_round(&shape, interrupt)?, FillRule::NonZero, true)
+    overlay::integer_area(&snap_round(&shape)?, FillRule::NonZero, true)
 }
 
 /// Returns the paths of a shape in whole coordinates. Each segment goes through the centre of each cell that it crosses
 /// and that has a vertex, so that no new crossing arises (Hobby, 1999).
-pub(crate) fn snap_round(shape: &Shape, interrupt: Interrupt) -> Result<Vec<Vec<Position>>> {
+pub(crate) fn snap_round(shape: &Shape) -> Result<Vec<Vec<Position>>> {
     let mut centres = Vec::from_iter(shape.positions().map(round));
     centres.sort_by(Position::order);
     centres.dedup();
@@ -176,14 +175,16 @@ pub(crate) fn snap_round(shape: &Shape, interrupt: Interrupt) -> Result<Vec<Vec<
     for path in shape.paths() {
         let mut ring = Vec::new();
         for ends in path.windows(2) {
-            interrupt()?;
+            interrupt::step();
             let side = segment(ends[0], ends[1]);
             let nearby = index.overlapping(segment_bounds(side).expanded([0.5; 3])).map(|at| centres[at]);
             let mut crossed = Vec::from_iter(nearby.filter_map(|centre| Some((crossing(side, centre)?, centre))));
-            crossed.sort_by(|one, other| one.0.total_cmp(&other.0));
+            crossed.sort_by(|one, other| one.0.counted_cmp(&other.0));
 
             ring.push(round(ends[0]));
-            ring.extend(crossed.into_iter().map(|(_, centre)| centre));
+            for (_, centre) in crossed {
+                interrupt::push(&mut ring, centre);
+            }
             check_position_count("snap rounding", (position_count + ring.len()) as f64)?;
         }
 

@@ -1,13 +1,13 @@
 //! Converts the arguments and the results of the functions of `postgis`.
 
-use rupg_func::{Call, Session};
+use rupg_func::Call;
 use rupg_types::{Record, Value};
 use spatial::{
-    Bounds, Error, Geometry, Interrupt, Position, Result, Shape,
+    Bounds, Error, Geometry, Position, Result, Shape,
     format::{self, wkb},
 };
 
-use super::sql_error;
+use super::compute;
 use crate::extensions::{int_argument, make_array, text_argument};
 
 /// The oid of the type `geometry` differs between databases. See [`Arguments::row`].
@@ -85,12 +85,7 @@ impl<'a> Arguments<'a> {
         call: &Call<'_>,
         values: &[Value],
     ) -> rupg_common::Result<Value> {
-        body(Arguments { call, values }).map_err(|error| session_error(call.session, error))
-    }
-
-    /// Returns the check that a long computation calls. It fails once the statement has been cancelled.
-    pub fn interrupt(self) -> impl Fn() -> Result<()> {
-        move || self.call.session.interrupted().map_err(|_| Error::Interrupted)
+        compute(|| body(Arguments { call, values }))
     }
 
     /// Returns whether the call has an argument other than NULL at this place.
@@ -212,21 +207,5 @@ pub(super) fn line(geom: &Geometry) -> Result<&[Position]> {
     match &geom.shape {
         Shape::Line(line) => Ok(line),
         _ => Err(Error::Invalid("the argument must have type LINESTRING".to_owned())),
-    }
-}
-
-/// Runs a long computation, which ends when the session's statement is cancelled.
-pub(super) fn with_interrupt<T>(
-    session: &dyn Session,
-    compute: impl FnOnce(Interrupt) -> Result<T>,
-) -> rupg_common::Result<T> {
-    compute(&|| session.interrupted().map_err(|_| Error::Interrupted)).map_err(|error| session_error(session, error))
-}
-
-/// Like [`sql_error`], but the session tells whether a cancel request or a timeout has interrupted the statement.
-fn session_error(session: &dyn Session, error: Error) -> rupg_common::Error {
-    match (&error, session.interrupted()) {
-        (Error::Interrupted, Err(cause)) => cause,
-        _ => sql_error(error),
     }
 }

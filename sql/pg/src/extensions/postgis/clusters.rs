@@ -3,11 +3,11 @@
 use rupg_common::Result;
 use rupg_func::Session;
 use rupg_types::Value;
-use spatial::{Error, Geometry, Interrupt, Kind, Shape, cluster};
+use spatial::{Error, Geometry, Kind, Shape, cluster};
 
 use super::{
-    arguments::{Arguments, IntoValue, array_of, functions, with_interrupt},
-    decode,
+    arguments::{Arguments, IntoValue, array_of, functions},
+    compute, decode,
 };
 use crate::extensions::NativeFunction;
 
@@ -15,28 +15,28 @@ use crate::extensions::NativeFunction;
 pub type PartitionFunction = fn(&[Vec<Value>], &dyn Session) -> Result<Vec<Value>>;
 
 pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
-    "st_clusterwithin" => |a| collections(a.members(0)?, a.float(1), &a.interrupt())?,
+    "st_clusterwithin" => |a| collections(a.members(0)?, a.float(1))?,
 };
 
 /// Returns the result of the aggregate `ST_ClusterWithin`.
-pub(crate) fn finish_aggregate(geometries: Vec<Value>, distance: Value, session: &dyn Session) -> Result<Value> {
-    with_interrupt(session, |interrupt| {
+pub(crate) fn finish_aggregate(geometries: Vec<Value>, distance: Value, _: &dyn Session) -> Result<Value> {
+    compute(|| {
         let geometries = geometries.iter().filter(|value| !value.is_null()).map(decode);
-        collections(geometries.collect::<spatial::Result<_>>()?, radius(Some(&distance))?, interrupt)
+        collections(geometries.collect::<spatial::Result<_>>()?, radius(Some(&distance))?)
     })
 }
 
 /// Returns the window function with this symbol.
 pub(crate) fn window_function(symbol: &str) -> Option<PartitionFunction> {
     match symbol {
-        "st_clusterdbscan" => Some(|rows, session| with_interrupt(session, |interrupt| dbscan(rows, interrupt))),
-        "st_clusterkmeans" => Some(|rows, session| with_interrupt(session, |interrupt| k_means(rows, interrupt))),
+        "st_clusterdbscan" => Some(|rows, _| compute(|| dbscan(rows))),
+        "st_clusterkmeans" => Some(|rows, _| compute(|| k_means(rows))),
         _ => None,
     }
 }
 
 /// Returns an array with a collection for each group that steps of at most `distance` connect; NULL for no geometries.
-fn collections(geometries: Vec<Geometry>, distance: f64, interrupt: Interrupt) -> spatial::Result<Value> {
+fn collections(geometries: Vec<Geometry>, distance: f64) -> spatial::Result<Value> {
     let Some(first) = geometries.first().cloned() else { return Ok(Value::Null) };
     for geometry in &geometries {
         first.check_same_srid(geometry)?;
@@ -46,7 +46,7 @@ fn collections(geometries: Vec<Geometry>, distance: f64, interrupt: Interrupt) -
     }
 
     let shapes = Vec::from_iter(geometries.into_iter().map(|geometry| geometry.shape));
-    let numbers = Vec::from_iter(cluster::dbscan(&shapes, distance, 1, interrupt)?.into_iter().flatten());
+    let numbers = Vec::from_iter(cluster::dbscan(&shapes, distance, 1)?.into_iter().flatten());
     let mut groups = vec![Vec::new(); numbers.iter().max().map_or(0, |last| last + 1)];
     for (shape, number) in shapes.into_iter().zip(numbers) {
         groups[number].push(shape);
@@ -79,17 +79,17 @@ fn spread(rows: &[Vec<Value>], clusters: Vec<Option<usize>>) -> impl Iterator<It
 }
 
 /// Implements `ST_ClusterDBSCAN(geom, eps, minpoints)`.
-fn dbscan(rows: &[Vec<Value>], interrupt: Interrupt) -> spatial::Result<Vec<Value>> {
+fn dbscan(rows: &[Vec<Value>]) -> spatial::Result<Vec<Value>> {
     let radius = radius(rows.first().and_then(|row| row.get(1)))?;
     let min_neighbours = count_argument(rows, 2);
     let min_neighbours = min_neighbours.ok_or_else(|| Error::Invalid("Minpoints must be a positive integer".into()))?;
 
     let shapes = Vec::from_iter(geometries_of(rows)?.into_iter().map(|geometry| geometry.shape));
-    spread(rows, cluster::dbscan(&shapes, radius, min_neighbours, interrupt)?).map(IntoValue::into_value).collect()
+    spread(rows, cluster::dbscan(&shapes, radius, min_neighbours)?).map(IntoValue::into_value).collect()
 }
 
 /// Implements `ST_ClusterKMeans(geom, k)`. NULL and an empty geometry are in the cluster -1.
-fn k_means(rows: &[Vec<Value>], interrupt: Interrupt) -> spatial::Result<Vec<Value>> {
+fn k_means(rows: &[Vec<Value>]) -> spatial::Result<Vec<Value>> {
     let Some(count) = count_argument(rows, 1).filter(|count| *count > 0) else {
         return Ok(vec![Value::Null; rows.len()]);
     };
@@ -97,6 +97,6 @@ fn k_means(rows: &[Vec<Value>], interrupt: Interrupt) -> spatial::Result<Vec<Val
         return Err(Error::Invalid(format!("K ({count}) must be less than the number of rows in the group")));
     }
 
-    let clusters = cluster::k_means(&geometries_of(rows)?, count, interrupt)?;
+    let clusters = cluster::k_means(&geometries_of(rows)?, count)?;
     Ok(spread(rows, clusters).map(|cluster| Value::Int4(cluster.map_or(-1, |number| number as i32))).collect())
 }

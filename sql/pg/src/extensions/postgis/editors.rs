@@ -42,15 +42,13 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     })?,
     "st_scroll" => |a| edit_line(a, |line, axes| edit::scroll(line, vertex_with(axes, a, 1)?).map(|new| *line = new))?,
 
-    "st_removerepeatedpoints" => |a| {
-        a.try_edit(|geom| simplify::remove_repeated(&mut geom.shape, a.float(1), &a.interrupt()))?
-    },
+    "st_removerepeatedpoints" => |a| a.edit(|shape| simplify::remove_repeated(shape, a.float(1)))?,
     "st_simplify" => |a| {
         let geom = a.shape(0)?;
-        simplify::by_distance(geom.shape.clone(), a.float(1), a.flag(2), &a.interrupt())?.map(|shape| geom.with(shape))
+        simplify::by_distance(geom.shape.clone(), a.float(1), a.flag(2)).map(|shape| geom.with(shape))
     },
     "st_simplifyvw" => |a| a.edit(|shape| simplify::by_area(shape, a.float(1)))?,
-    "st_simplifypreservetopology" => |a| simplify::preserving_topology(a.shape(0)?, a.float(1), &a.interrupt())?,
+    "st_simplifypreservetopology" => |a| simplify::preserving_topology(a.shape(0)?, a.float(1))?,
     "st_chaikinsmoothing" => |a| a.try_edit(|geom| edit::smooth(&mut geom.shape, a.int(1), a.flag(2)))?,
     "st_segmentize" => |a| a.try_edit(|geom| linear::segmentize(&mut geom.shape, a.float(1)))?,
 

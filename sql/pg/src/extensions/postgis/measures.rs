@@ -48,7 +48,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_dfullywithin" => |a| a.is_within(greatest_distance(a)?)?,
     "st_longestline" => |a| {
         let [one, other] = a.pair()?;
-        let ends = distance::farthest_positions(&one.shape, &other.shape, &a.interrupt())?;
+        let ends = distance::farthest_positions(&one.shape, &other.shape);
         ends.map(|ends| one.with_flat(Shape::Line(ends.to_vec())))
     },
     "st_3ddistance" => |a| least_in_space(a)?,
@@ -57,9 +57,9 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_3dmaxdistance" => |a| greatest_in_space(a)?,
     "st_3ddfullywithin" => |a| a.is_within(greatest_in_space(a)?)?,
     "st_hausdorffdistance" => |a| {
-        a.of_pair(|one, other| distance::hausdorff(one, other, a.has(2).then(|| a.float(2)), &a.interrupt()))??
+        a.of_pair(|one, other| distance::hausdorff(one, other, a.has(2).then(|| a.float(2))))??
     },
-    "st_frechetdistance" => |a| a.of_pair(|one, other| distance::frechet(one, other, &a.interrupt()))??,
+    "st_frechetdistance" => |a| a.of_pair(distance::frechet)?,
 
     "st_pointinsidecircle" => |a| {
         position(&a.shape(0)?)?.map(|at| (at.x - a.float(1)).hypot(at.y - a.float(2)) < a.float(3))
@@ -79,7 +79,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
 };
 
 fn greatest_distance(arguments: Arguments<'_>) -> Result<Option<f64>> {
-    let ends = arguments.of_pair(|one, other| distance::farthest_positions(one, other, &arguments.interrupt()))??;
+    let ends = arguments.of_pair(distance::farthest_positions)?;
     Ok(ends.map(|[from, to]| from.distance(to)))
 }
 
@@ -93,9 +93,7 @@ fn least_in_space(arguments: Arguments<'_>) -> Result<Option<f64>> {
 
 fn greatest_in_space(arguments: Arguments<'_>) -> Result<Option<f64>> {
     match arguments.pair()? {
-        [one, other] if one.axes.has_z && other.axes.has_z => {
-            distance::greatest_in_space(&one.shape, &other.shape, &arguments.interrupt())
-        }
+        [one, other] if one.axes.has_z && other.axes.has_z => Ok(distance::greatest_in_space(&one.shape, &other.shape)),
         _ => greatest_distance(arguments),
     }
 }

@@ -2,7 +2,7 @@
 
 use rupg_types::{Value, oid};
 use spatial::{
-    Error, Geometry, Position, Result, Shape, clip, construct, edit, format, grid::CellShape, linework, memory,
+    Error, Geometry, Position, Result, Shape, clip, construct, edit, format, grid::CellShape, interrupt, linework,
 };
 
 use super::arguments::{Arguments, GEOMETRY_FIELD, IntoValue, array_of, functions};
@@ -34,16 +34,16 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
         _ => Err(Error::Invalid("Input is not a polygon".to_owned())),
     })?,
 
-    "st_clipbybox2d" => |a| clip::by_box(&a.shape(0)?, format::parse_box(a.text(1), false)?, &a.interrupt())?,
-    "st_subdivide" => |a| array_of(clip::subdivide(&a.shape(0)?, a.int(1), &a.interrupt())?)?,
-    "st_split" => |a| linework::split(&a.shape(0)?, &a.shape(1)?, &a.interrupt())?,
-    "st_node" => |a| linework::node(&a.shape(0)?, &a.interrupt())?,
+    "st_clipbybox2d" => |a| clip::by_box(&a.shape(0)?, format::parse_box(a.text(1), false)?)?,
+    "st_subdivide" => |a| array_of(clip::subdivide(&a.shape(0)?, a.int(1))?)?,
+    "st_split" => |a| linework::split(&a.shape(0)?, &a.shape(1)?)?,
+    "st_node" => |a| linework::node(&a.shape(0)?)?,
     "st_linemerge" => |a| linework::merge(a.shape(0)?, a.flag(1)),
     "st_polygonize" => |a| polygonize(a)?,
-    "st_buildarea" => |a| linework::build_area(a.shape(0)?, &a.interrupt())?,
-    "st_makevalid" => |a| linework::make_valid(&a.shape(0)?, &a.interrupt())?,
-    "st_snap" => |a| linework::snap(a.shape(0)?, &a.shape(1)?, a.float(2), &a.interrupt())?,
-    "st_reduceprecision" => |a| linework::reduce_precision(a.shape(0)?, a.float(1), &a.interrupt())?,
+    "st_buildarea" => |a| linework::build_area(a.shape(0)?)?,
+    "st_makevalid" => |a| linework::make_valid(&a.shape(0)?)?,
+    "st_snap" => |a| linework::snap(a.shape(0)?, &a.shape(1)?, a.float(2))?,
+    "st_reduceprecision" => |a| linework::reduce_precision(a.shape(0)?, a.float(1))?,
 
     "st_square" => |a| cell(a, CellShape::Square)?,
     "st_hexagon" => |a| cell(a, CellShape::Hexagon)?,
@@ -57,18 +57,19 @@ fn polygonize(arguments: Arguments<'_>) -> Result<Option<Geometry>> {
     if members.iter().any(|member| member.axes != members[0].axes) {
         return Err(Error::Unsupported("ST_Polygonize of geometries with and without Z".to_owned()));
     }
-    construct::collect(members)?.map(|lines| linework::polygonize(lines, &arguments.interrupt())).transpose()
+    construct::collect(members)?.map(linework::polygonize).transpose()
 }
 
 /// The numbers that lead to a part of a shape, and that part.
 type DumpRow = (Vec<i32>, Shape);
 
-/// Fails if a dump has too many rows, or if the process lacks the memory for them.
+/// Fails if a dump has too many rows. Asks for their memory.
 fn check_row_count(count: usize) -> Result<()> {
     if count > MAX_DUMP_ROWS {
         return Err(Error::Invalid(format!("a dump of a geometry has at most {MAX_DUMP_ROWS} rows")));
     }
-    memory::check_room(count * ROW_BYTES)
+    interrupt::allocate(count * ROW_BYTES);
+    Ok(())
 }
 
 /// Returns the rows of the type `geometry_dump`.
@@ -76,7 +77,7 @@ fn dump(arguments: Arguments<'_>, parts: impl FnOnce(&Shape) -> Result<Vec<DumpR
     let geom = arguments.shape(0)?;
     let mut rows = Vec::new();
     for (path, part) in parts(&geom.shape)? {
-        arguments.interrupt()()?;
+        interrupt::step();
         rows.push(arguments.row(
             0,
             [oid::INT4_ARRAY, GEOMETRY_FIELD],
@@ -98,11 +99,11 @@ fn grid(arguments: Arguments<'_>, cell_shape: CellShape) -> Result<Value> {
     let area = arguments.shape(1)?;
     let cells = area.shape.bounds().map(|bounds| cell_shape.cover(size, bounds.rounded())).transpose()?;
     let cells = cells.unwrap_or_default();
-    memory::check_room(cells.len() * ROW_BYTES)?;
+    interrupt::allocate(cells.len() * ROW_BYTES);
 
     let mut rows = Vec::new();
     for [column, row] in cells {
-        arguments.interrupt()()?;
+        interrupt::step();
         let geom = area.with_flat(cell_shape.cell(size, [column, row], Position::default())).into_value()?;
         rows.push(arguments.row(
             1,

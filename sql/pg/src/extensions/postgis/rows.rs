@@ -5,7 +5,7 @@ use rupg_func::Call;
 use rupg_types::Value;
 use spatial::format::geojson;
 
-use super::{decode, space_of, sql_error};
+use super::{compute, decode, space_of};
 use crate::{
     catalog,
     extensions::{
@@ -53,7 +53,7 @@ fn geojson_feature(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let write = |geometry| geojson::write(&geometry, int_argument(arguments, 2), geojson::CRS_UNLESS_WGS84);
     let geometry = match fields.remove(place).value {
         Value::Null => "null".to_owned(),
-        value => decode(value).and_then(write).map_err(sql_error)?,
+        value => compute(|| decode(value).and_then(write))?,
     };
     let mut feature = format!(r#"{{"type": "Feature", "geometry": {geometry}"#);
 

@@ -14,7 +14,7 @@ use spatial::{
 
 use super::{
     arguments::{Arguments, functions},
-    decode,
+    compute, decode,
     rows::{self, Field},
     sql_error, type_name,
 };
@@ -45,7 +45,7 @@ fn project(arguments: Arguments<'_>) -> spatial::Result<Option<Geometry>> {
     let buffer = if arguments.has(3) { arguments.int(3) } else { DEFAULT_BUFFER };
     let clips = arguments.flag(4) || !arguments.has(4);
     let bounds = format::parse_box(arguments.text(1), false)?;
-    TileGrid::new(bounds, extent, clips.then_some(buffer))?.project(arguments.shape(0)?, &arguments.interrupt())
+    TileGrid::new(bounds, extent, clips.then_some(buffer))?.project(arguments.shape(0)?)
 }
 
 /// The state of `ST_AsMVT(row, name, extent, geom_name, feature_id_name)`. The first row decides all but `row`.
@@ -137,7 +137,7 @@ impl LayerWriter {
 
         // A column goes before a member of the same name.
         properties.append(&mut json_properties);
-        decode(geometry).and_then(|geometry| self.layer.add(id, &geometry.shape, &properties)).map_err(sql_error)
+        compute(|| self.layer.add(id, &decode(geometry)?.shape, &properties))
     }
 }
 

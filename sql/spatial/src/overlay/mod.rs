@@ -1,33 +1,28 @@
 //! Intersections, unions and differences of shapes.
 //!
-//! The library `i_overlay` computes the polygons of a result, on a grid of 61 bits. The lines and points come from
-//! *noding*: all segments are cut where they meet, so that each piece lies wholly inside or outside each operand.
+//! The polygons of a result are computed on a grid (`areas`). The lines and points come from *noding*: all segments are
+//! cut where they meet, so that each piece lies wholly inside or outside each operand.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod areas;
 
-use geo::{Coord, Line, LineIntersection, LineString, line_intersection::line_intersection};
-use i_overlay::{
-    core::{
-        fill_rule::FillRule,
-        overlay::{ContourDirection, IntOverlayOptions, Overlay},
-        overlay_rule::OverlayRule,
-        solver::Solver,
-    },
-    float::overlay::{FloatOverlay, OverlayOptions},
-    i_float::int::point::IntPoint,
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
 };
 
+use geo::{Coord, Line, LineIntersection, LineString, line_intersection::line_intersection};
+use i_overlay::core::fill_rule::FillRule;
+
+pub(crate) use self::areas::{Contour, contours, integer_area, overlay_areas};
 use crate::{
     Geometry, Kind, Position, Result, Shape,
+    interrupt::{self, CountedOrder},
     planar::{
         AREA_CROSSING_BYTES, LINE_CROSSING_BYTES, PlanarComponents, check_room_for_noding, each_near_pair,
         nearest_fraction, position, segment,
     },
     unsupported,
 };
-
-/// The error of a coordinate after its way through the grid, relative to the greatest coordinate.
-const GRID_ERROR: f64 = 4.0 * f64::EPSILON;
 
 /// A set operation on two shapes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,99 +48,25 @@ impl OverlayOperation {
     }
 }
 
-/// A ring without its last position.
-pub(crate) type Contour = Vec<[f64; 2]>;
-
-pub(crate) fn contours(components: &PlanarComponents) -> Vec<Contour> {
-    components.rings().map(|ring| ring.0[1..].iter().map(|vertex| [vertex.x, vertex.y]).collect()).collect()
-}
-
-/// Combines two areas. The outer rings of the result run clockwise.
-pub(crate) fn overlay_areas(
-    operands: &[Vec<Contour>; 2],
-    operation: OverlayOperation,
-    fill: FillRule,
-    keeps_collinear: bool,
-) -> Vec<Shape> {
-    if operands.iter().all(Vec::is_empty) {
-        return Vec::new();
-    }
-
-    let mut options = OverlayOptions::<f64, i64>::ogc();
-    options.output_direction = ContourDirection::Clockwise;
-    options.preserve_input_collinear = keeps_collinear;
-    options.preserve_output_collinear = keeps_collinear;
-    options.clean_result = false;
-
-    let rule = match operation {
-        OverlayOperation::Intersection => OverlayRule::Intersect,
-        OverlayOperation::Union => OverlayRule::Union,
-        OverlayOperation::Difference => OverlayRule::Difference,
-        OverlayOperation::SymmetricDifference => OverlayRule::Xor,
-    };
-    let mut overlay = FloatOverlay::<[f64; 2], i64>::from_subj_and_clip_custom(
-        &operands[0],
-        &operands[1],
-        options,
-        Solver::default(),
-    );
-
-    let inputs = [0, 1].map(|axis| {
-        let mut coordinates = Vec::from_iter(operands.iter().flatten().flatten().map(|vertex| vertex[axis]));
-        coordinates.sort_by(f64::total_cmp);
-        coordinates
-    });
-    let ring = |contour: Contour| {
-        let closed = contour.iter().chain(contour.first());
-        let mut ring = Vec::from_iter(closed.map(|[x, y]| Position::xy(snap(*x, &inputs[0]), snap(*y, &inputs[1]))));
-        ring.dedup();
-        ring
-    };
-
-    let polygons = overlay.overlay(rule, fill).into_iter().map(|rings| Vec::from_iter(rings.into_iter().map(ring)));
-    let polygons = polygons.filter(|rings| rings.first().is_some_and(|shell| shell.len() > 3));
-    polygons.map(|rings| Shape::Polygon(rings.into_iter().filter(|ring| ring.len() > 3).collect())).collect()
-}
-
-/// Returns the valid polygons that rings of whole coordinates enclose, with crossings at whole coordinates too. The
-/// outer rings run clockwise. Fails for a coordinate beyond 2⁵³, where a double lacks some whole numbers.
-pub(crate) fn integer_area(rings: &[Vec<Position>], fill: FillRule, keeps_collinear: bool) -> Result<Vec<Shape>> {
-    const MAX_COORDINATE: f64 = (1_u64 << 53) as f64;
-    if !rings.iter().flatten().all(|at| at.x.abs() <= MAX_COORDINATE && at.y.abs() <= MAX_COORDINATE) {
-        return Err(unsupported("a polygon that lies more than 9e15 cells from the origin of its grid"));
-    }
-
-    let options = IntOverlayOptions {
-        output_direction: ContourDirection::Clockwise,
-        preserve_input_collinear: keeps_collinear,
-        preserve_output_collinear: keeps_collinear,
-        ..IntOverlayOptions::ogc()
-    };
-    let contour = |ring: &Vec<Position>| Vec::from_iter(ring.iter().map(|at| IntPoint::new(at.x as i64, at.y as i64)));
-    let contours = Vec::from_iter(rings.iter().map(contour));
-    let mut overlay = Overlay::<i64>::from_subj_custom(&contours, options, Solver::default());
-
-    let ring = |contour: &Vec<IntPoint<i64>>| {
-        Vec::from_iter(contour.iter().chain(contour.first()).map(|at| Position::xy(at.x as f64, at.y as f64)))
-    };
-    let polygons = overlay.overlay(OverlayRule::Subject, fill);
-    Ok(polygons.iter().map(|contours| Shape::Polygon(contours.iter().map(ring).collect())).collect())
-}
-
-/// Returns the one of the ascending `inputs` from which the grid has made `coordinate`, if there is one.
-fn snap(coordinate: f64, inputs: &[f64]) -> f64 {
-    let tolerance = GRID_ERROR * inputs[0].abs().max(inputs[inputs.len() - 1].abs());
-    let at = inputs.partition_point(|input| *input < coordinate);
-    let neighbours = inputs[at.saturating_sub(1)..inputs.len().min(at + 1)].iter().copied();
-    let nearest = neighbours.min_by(|one, other| (one - coordinate).abs().total_cmp(&(other - coordinate).abs()));
-    nearest.filter(|input| (input - coordinate).abs() <= tolerance).unwrap_or(coordinate)
-}
-
 /// The bits of a point's coordinates, with both zeros alike.
-pub(crate) type PointKey = [u64; 2];
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct PointKey([u64; 2]);
+
+impl Ord for PointKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        interrupt::step();
+        self.0[0].cmp(&other.0[0]).then(self.0[1].cmp(&other.0[1]))
+    }
+}
+
+impl PartialOrd for PointKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 pub(crate) fn key(point: Coord) -> PointKey {
-    [point.x, point.y].map(|coordinate| (coordinate + 0.0).to_bits())
+    PointKey([point.x, point.y].map(|coordinate| (coordinate + 0.0).to_bits()))
 }
 
 /// Returns the keys of the ends of a piece in ascending order, and whether that reverses it.
@@ -205,10 +126,12 @@ impl Noding {
         let mut pieces = Vec::new();
         for ((owner, segment), mut cuts) in owners.into_iter().zip(segments).zip(cuts) {
             cuts.retain(|cut| *cut != segment.start && *cut != segment.end);
-            cuts.sort_by(|one, other| nearest_fraction(segment, *one).total_cmp(&nearest_fraction(segment, *other)));
+            cuts.sort_by(|one, other| nearest_fraction(segment, *one).counted_cmp(&nearest_fraction(segment, *other)));
             cuts.dedup();
             let vertices = [&[segment.start][..], &cuts, &[segment.end]].concat();
-            pieces.extend(vertices.windows(2).map(|ends| (owner, Line::new(ends[0], ends[1]))));
+            for ends in vertices.windows(2) {
+                interrupt::push(&mut pieces, (owner, Line::new(ends[0], ends[1])));
+            }
         }
         Noding { pieces, nodes }
     }
@@ -300,11 +223,11 @@ fn combine(one: &Geometry, other: &Shape, operation: OverlayOperation) -> Result
     let crossing_bytes = if has_lines { LINE_CROSSING_BYTES } else { AREA_CROSSING_BYTES };
     check_room_for_noding(&Vec::from_iter(paths.flat_map(|path| path.line.lines())), crossing_bytes)?;
 
-    let polygons = overlay_areas(&operands.each_ref().map(contours), operation, FillRule::NonZero, true);
+    let polygons = overlay_areas(&operands.each_ref().map(contours), operation, FillRule::NonZero, true)?;
     let (lines, mut points) = if has_lines { overlay_lines(&operands, operation) } else { Default::default() };
 
     points.extend(overlay_points(&operands, operation));
-    points.sort_by(|one, other| one.x.total_cmp(&other.x).then(one.y.total_cmp(&other.y)));
+    points.sort_by(|one, other| one.x.counted_cmp(&other.x).then(one.y.counted_cmp(&other.y)));
     points.dedup();
     let points = points.into_iter().map(|point| Shape::Point(Some(position(point))));
 
