@@ -158,9 +158,8 @@ fn property(base_type: u32, value: &Value, session: &dyn Session) -> Result<Prop
         (Value::Float8(number), _) => Property::Double(*number),
         (_, Some(number)) if is_integer(base_type) => Property::integer(number),
         _ => {
-            let (printed_type, value) = kernel::to_printable(base_type, value, session);
             let mut text = Vec::new();
-            rupg_func::output(printed_type, &value, session, &mut text)?;
+            kernel::output(base_type, value, session, &mut text)?;
             Property::Text(String::from_utf8_lossy(&text).into_owned())
         }
     })

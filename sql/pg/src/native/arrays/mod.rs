@@ -3,7 +3,8 @@
 //! Most of rupg's kernels pass once over their arguments, and are borrowed. Three kinds of function are not linear:
 //!
 //! - Those that pair the elements of two values, or sort them, have bodies of our own ([`search`], [`multirange`]).
-//! - Those that repeat a value or print it can make a result far larger than their arguments ([`output`]).
+//! - Those that repeat a value or print it can make a result far larger than their arguments. They reserve its memory
+//!   first, or as it grows ([`output`]).
 //! - An input function costs what the input functions of the elements cost, so it calls them through their gate
 //!   ([`input`]).
 //!
@@ -19,7 +20,7 @@ use rupg_common::Error;
 use rupg_func::Call;
 use rupg_types::{MAX_ARRAY_SIZE, Value};
 
-pub(crate) use self::{input::input, multirange::multirange_of, output::text_cost, sort::sort_by};
+pub(crate) use self::{input::input, multirange::multirange_of, sort::sort_by};
 use super::{Cost, Entry, Estimate};
 use crate::{eval::value_bytes, tree};
 
@@ -27,9 +28,10 @@ use crate::{eval::value_bytes, tree};
 pub(crate) const ELEMENT_BYTES: usize = size_of::<Option<Value>>();
 
 pub(super) const ENTRIES: &[Entry] = &[
+    // The type `numeric` bounds the digits of a difference.
     Entry::cost(
         Cost::Constant,
-        "array_cardinality array_dims array_length array_lower array_ndims array_upper
+        "array_cardinality array_dims array_length array_lower array_ndims array_upper numrange_subdiff
          multirange_constructor0 multirange_empty multirange_lower_inc multirange_lower_inf multirange_upper_inc
          multirange_upper_inf range_empty range_lower_inc range_lower_inf range_upper_inc range_upper_inf",
     ),
@@ -72,7 +74,6 @@ pub(super) const ENTRIES: &[Entry] = &[
     // Four bytes can be an element.
     Entry::cost(Cost::Linear(16), "array_recv record_recv range_recv multirange_recv int2vectorrecv oidvectorrecv"),
     Entry::cost(Cost::Linear(20), "int2vectorin oidvectorin"),
-    Entry::cost(Cost::Estimated(difference_cost), "numrange_subdiff"),
     Entry::cost(Cost::Estimated(fill_cost), "array_fill array_fill_with_lower_bounds"),
     Entry::cost(Cost::Estimated(split_cost), "text_to_array text_to_array_null"),
     Entry::cost(
@@ -80,10 +81,10 @@ pub(super) const ENTRIES: &[Entry] = &[
         "hash_array hash_array_extended hash_record hash_record_extended hash_range hash_range_extended
          hash_multirange hash_multirange_extended",
     ),
-    Entry::cost(
-        Cost::Estimated(|_, arguments| arguments.first().map(text_cost).unwrap_or_default()),
+    Entry::own(
         "array_out anyarray_out anycompatiblearray_out record_out range_out anyrange_out anycompatiblerange_out
          multirange_out anymultirange_out anycompatiblemultirange_out",
+        output::text_form,
     ),
     Entry::cost(
         Cost::Estimated(multirange::sweep_cost),
@@ -114,11 +115,6 @@ pub(super) const ENTRIES: &[Entry] = &[
          window_row_number",
     ),
 ];
-
-/// The difference of two numbers has all digits between theirs.
-fn difference_cost(_: &Call<'_>, arguments: &[Value]) -> Estimate {
-    Estimate::of_bytes(arguments.iter().map(|number| text_cost(number).bytes).sum())
-}
 
 fn fill_cost(_: &Call<'_>, arguments: &[Value]) -> Estimate {
     let [element, Value::Array(lengths), ..] = arguments else { return Estimate::default() };
