@@ -25,7 +25,7 @@ struct Compiler<'a> {
     lookarounds: Vec<MachineId>,
     context_sets: Vec<SetId>,
     asked_context: [ContextBits; 2],
-    /// By number. A group that is repeated zero times has none.
+    /// The groups that have been built, by their numbers.
     group_templates: Vec<Option<Template>>,
 }
 
@@ -199,28 +199,27 @@ impl Compiler<'_> {
     /// For the automata, a reference is a copy of its group without the constraints. That matches more, never less.
     #[inline(never)]
     fn reference(&mut self, number: usize, quantifier: Quantifier, entry: NodeId) -> Result<Part> {
-        let exit = match &self.group_templates[number] {
-            Some(group) => {
-                let relabel = |label| if matches!(label, Label::Set(_)) { label } else { Label::Free };
-                let copy = self.graph.copy(group, relabel)?;
-                self.graph.repeat(entry, &copy, quantifier)?
-            }
-            None => self.graph.node(),
-        };
+        let group = self.group_templates[number].as_ref().ok_or(Invalid::BackReference)?;
+        let copy = self.graph.copy(group, |label| if matches!(label, Label::Set(_)) { label } else { Label::Free })?;
+        let exit = self.graph.repeat(entry, &copy, quantifier)?;
+
         let traits = Traits { has_references: true, ..Traits::preferring(quantifier.preference) };
         Ok(Part { traits, shape: Shape::Reference { number, quantifier }, section: Section { entry, exit } })
     }
 
     #[inline(never)]
     fn repetition(&mut self, body: &Node, quantifier: Quantifier, entry: NodeId) -> Result<Part> {
-        match body {
-            _ if quantifier.max == Some(0) => Ok(Part::opaque(Section { entry, exit: entry }, Traits::default())),
-            Node::Reference(number) => self.reference(*number, quantifier, entry),
-            _ => {
-                let (body, template) = self.build_detached(body)?;
-                self.repeat_part(body, &template, quantifier, entry)
-            }
+        let is_absent = quantifier.max == Some(0);
+        if !is_absent && let Node::Reference(number) = body {
+            return self.reference(*number, quantifier, entry);
         }
+
+        // Even an absent body is built, since a reference may need a copy of a group in it.
+        let (body, template) = self.build_detached(body)?;
+        if is_absent {
+            return Ok(Part::opaque(Section { entry, exit: entry }, Traits::default()));
+        }
+        self.repeat_part(body, &template, quantifier, entry)
     }
 
     #[inline(never)]
