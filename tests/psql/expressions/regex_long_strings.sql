@@ -1,4 +1,4 @@
--- The functions that find all matches work on pieces of a long string, and find the same matches as in the whole.
+-- The functions that find all matches, on long strings.
 \pset format unaligned
 \pset footer off
 CREATE TABLE document (name text, body text);
@@ -14,7 +14,7 @@ SELECT name, pattern,
 FROM document, unnest(ARRAY['\s+', 'a|ab|(abc)', '<[^>]*>', '[^ -]+']) WITH ORDINALITY p (pattern, place)
 ORDER BY name, place;
 
--- These patterns allow no pieces: they are non-greedy, have a constraint, or match the empty string.
+-- These patterns are non-greedy, have a constraint, or match the empty string.
 SELECT pattern, regexp_count(body, pattern)
 FROM document, unnest(ARRAY['<.*?>', '^.|b', 'b$|a', '\ma', '-*']) WITH ORDINALITY p (pattern, place)
 WHERE name = 'ascii' ORDER BY place;
