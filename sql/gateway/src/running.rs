@@ -3,7 +3,7 @@
 //! Literals, constant folding, constraints and the expressions of indexes are computed far from their session. So the
 //! statement lies in a thread-local variable while its session's future is polled, on whichever thread that is.
 
-use std::{cell::RefCell, future::poll_fn, sync::Arc};
+use std::{cell::RefCell, future::poll_fn, sync::Arc, time::Duration};
 
 use catalog::error::{SqlResult, outside};
 use futures::FutureExt;
@@ -14,10 +14,27 @@ use crate::{
     thread,
 };
 
+/// How long a function may keep a thread of the runtime from its other tasks.
+const MAX_BLOCKING: Duration = Duration::from_millis(20);
+
 /// The last statement of a session. It is kept between statements, so that the next one clones nothing.
 struct Statement {
     guard: StatementGuard,
     is_running: bool,
+    /// Since when functions have computed on a thread of the runtime, in this poll.
+    blocks_since: Option<Instant>,
+}
+
+impl Statement {
+    /// Returns true once for each [`MAX_BLOCKING`] of a poll.
+    fn has_blocked_for_long(&mut self) -> bool {
+        let now = self.guard.clock.now();
+        let is_long = now.since(*self.blocks_since.get_or_insert(now)) >= MAX_BLOCKING;
+        if is_long {
+            self.blocks_since = None;
+        }
+        is_long
+    }
 }
 
 thread_local! {
@@ -42,8 +59,11 @@ impl Drop for PollScope<'_> {
 
 /// Runs the future of a session, which names its statements with [`begin`].
 pub(crate) fn scope<F: Future + Unpin>(mut future: F) -> impl Future<Output = F::Output> {
-    let mut statement = Some(None);
+    let mut statement: Option<Option<Statement>> = Some(None);
     poll_fn(move |context| {
+        if let Some(Some(last)) = &mut statement {
+            last.blocks_since = None;
+        }
         let mut poll_scope = PollScope(&mut statement);
         poll_scope.swap();
         future.poll_unpin(context)
@@ -60,7 +80,7 @@ pub fn begin(cancel: &CancelToken, clock: &Arc<dyn Clock>, deadline: Option<Inst
         }
         Some(other) => {
             let guard = StatementGuard { cancel: cancel.clone(), clock: Arc::clone(clock), deadline };
-            *other = Some(Statement { guard, is_running: true });
+            *other = Some(Statement { guard, is_running: true, blocks_since: None });
         }
     });
 }
@@ -82,23 +102,25 @@ pub(crate) fn install() {
 /// Fails if the calling task's statement is interrupted, or if there is no room for `bytes` more. Only a session's own
 /// thread waits for CPU time and memory.
 fn check(bytes: usize) -> SqlResult<()> {
-    let last = CURRENT.with_borrow(|current| {
-        let last = current.as_ref()?.as_ref()?;
-        Some((last.guard.clone(), last.is_running))
+    let last = CURRENT.with_borrow_mut(|current| {
+        let last = current.as_mut()?.as_mut()?;
+        Some((last.guard.clone(), last.is_running, last.has_blocked_for_long()))
     });
-
-    match last {
-        None => table::memory::check_room(bytes),
-        Some((guard, true)) if thread::is_dedicated() => guard.check(bytes),
-        Some((guard, is_running)) => {
-            if is_running {
-                guard.check_interrupts()?;
-            }
-            guard.cancel.memory().check(bytes)?;
-            table::memory::announce(bytes);
-            Ok(())
-        }
+    let Some((guard, is_running, has_blocked_for_long)) = last else { return table::memory::check_room(bytes) };
+    if is_running && thread::is_dedicated() {
+        return guard.check(bytes);
     }
+
+    // A key plan computes defaults and constraints on the runtime, which must still accept the request to cancel it.
+    if has_blocked_for_long {
+        thread::let_runtime_advance();
+    }
+    if is_running {
+        guard.check_interrupts()?;
+    }
+    guard.cancel.memory().check(bytes)?;
+    table::memory::announce(bytes);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -120,7 +142,7 @@ mod tests {
         fn wall_ms(&self) -> u64 {
             0
         }
-        fn sleep(&self, _: std::time::Duration) -> BoxFuture<'static, ()> {
+        fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
             std::future::pending().boxed()
         }
     }

@@ -26,6 +26,7 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, channel::oneshot};
 use kv::resource_group::{self, SessionAccount};
 use table::memory::{self, SessionMemory};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::{
     run_queue::{GroupQuota, Priority},
@@ -192,6 +193,17 @@ fn move_to_thread() -> impl Future<Output = SqlResult<()>> {
     })
 }
 
+/// Blocks until the runtime has run another task. If the caller occupies its last free thread, the runtime starts a new
+/// one in its place.
+pub(crate) fn let_runtime_advance() {
+    if let Ok(runtime) = Handle::try_current()
+        && runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+    {
+        // It fails only while the runtime shuts down.
+        _ = tokio::task::block_in_place(|| runtime.block_on(runtime.spawn(async {})));
+    }
+}
+
 /// Completes when the other tasks that are ready have been polled.
 pub async fn yield_now() {
     let mut polled = false;
@@ -211,6 +223,20 @@ mod tests {
     use std::thread::current;
 
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_task_that_occupies_the_only_thread_lets_another_one_run() {
+        let (sender, mut receiver) = oneshot::channel();
+        let mut tasks = tokio::task::JoinSet::new();
+        tasks.spawn(async move {
+            let mut inner = tokio::task::JoinSet::new();
+            inner.spawn(async { sender.send(()) });
+            while receiver.try_recv() != Ok(Some(())) {
+                let_runtime_advance();
+            }
+        });
+        assert!(tasks.join_next().await.unwrap().is_ok());
+    }
 
     /// Tests that a wake-up of the outer future is not lost while the thread is blocked in an inner `block_on`.
     async fn nested_waits() {
