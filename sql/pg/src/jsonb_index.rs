@@ -14,6 +14,8 @@ use std::{
 
 use rupg_types::Value;
 
+use crate::interrupt;
+
 /// A container with a shorter text is always scanned.
 const MIN_INDEXED_BYTES: usize = 256;
 /// The number of searches of large containers before the first is indexed. A row's few fields need no index.
@@ -115,15 +117,21 @@ impl JsonbText<'_> {
             return None;
         }
 
-        let mut containers = index.containers.lock().unwrap_or_else(PoisonError::into_inner);
-        let members = containers.entry(self.text.as_ptr().addr()).or_insert_with(|| {
-            let mut members = Vec::from_iter(self.scan());
-            if self.is_object() {
-                members.sort_unstable_by_key(|member| &self.text[member.key.clone()]);
-            }
-            members
-        });
-        Some(search(members))
+        let address = self.text.as_ptr().addr();
+        let containers = || index.containers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(members) = containers().get(&address) {
+            return Some(search(members));
+        }
+
+        // Asking for memory may wait, so no lock is held meanwhile. Without the memory, a scan gives the same answer.
+        let count = self.scan().count();
+        interrupt::allocate(count * size_of::<Member>()).ok()?;
+        let mut members = Vec::with_capacity(count);
+        members.extend(self.scan());
+        if self.is_object() {
+            members.sort_unstable_by_key(|member| &self.text[member.key.clone()]);
+        }
+        Some(search(containers().entry(address).or_insert(members)))
     }
 
     /// Returns the members of a container in the order of its text.

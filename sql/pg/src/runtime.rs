@@ -15,7 +15,6 @@ use rupg_types::{ByteaOutput, DateFormat, IntervalStyle, TimeZone, Value};
 use crate::{
     Host, NoHost, SessionSnapshot,
     catalog::{self, Catalog, MemoryCatalog, authority::Authority, session_snapshot::VERSION},
-    compat::pg19,
     functions::{
         call_scope::{CallScope, TransitionRows},
         overrides::{self, CallEnvironment},
@@ -362,7 +361,6 @@ impl<'a> Runtime<'a> {
         // A stored definition has no `authority`. It must stay readable even if a domain got a constraint later.
         if self.session_snapshot.user.authority.is_some() {
             self.check_literal(oid, &value)?;
-            pg19::check_path_methods(&value)?;
         }
         Ok(value)
     }

@@ -8,12 +8,11 @@
 //! | the grammar's | [`MAX_PARSE_DEPTH`], measured on its tokens | 54001 |
 //! | the analysed one, with its views and rules | [`MAX_DEPTH`] | 54001 |
 //! | the plan, which nests the items of FROM and the queries of WITH | [`MAX_DEPTH`] | 54001 |
-//! | a `jsonpath`'s | [`MAX_PARSE_DEPTH`] operators | 54001 |
-//! | a regular expression's | [`MAX_DEPTH`] | 2201B |
+//! | a `jsonpath`'s | [`MAX_PARSE_DEPTH`] | 54001 |
 //! | an inlined function or subquery | a few hundred levels | it is not inlined |
 //! | DataFusion's | `planner::columnar::block` | the executor runs the block |
 //! | sqlparser's | `syntax::candidate` | the statement gets no key plan |
-//! | calls of users' functions | the stack that they have used, in [`StackGuard`](crate::StackGuard) | 54001 |
+//! | calls of users' functions, and the steps of a running `jsonpath` | the stack that they have used, in [`StackGuard`](crate::StackGuard) | 54001 |
 //!
 //! The limits count levels rather than bytes, so that every build accepts the definitions that another has stored.
 

@@ -10,6 +10,7 @@ use crate::{
     Runtime,
     eval::{self, LARGE_VALUE_BYTES},
     extensions::postgis::{clusters, tiles::TileAggregate},
+    native::json::normalize,
     values::io::append_json,
 };
 
@@ -169,7 +170,7 @@ impl CollectingAggregate {
     }
 
     pub fn finish(self, runtime: &Runtime<'_>) -> Result<Value> {
-        let json = |text: String| if self.result_type == oid::JSONB { rupg_types::jsonb_in(&text) } else { Ok(text) };
+        let json = |text: String| if self.result_type == oid::JSONB { normalize(&text) } else { Ok(text) };
         Ok(match self.items {
             Items::Tile(tile) => Value::Bytea(tile.finish()),
             _ if self.is_empty => Value::Null,

@@ -1,10 +1,9 @@
 //! Hides what the rupg library has from PostgreSQL 19, because FlareDB follows 18.
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_types::{NumericSign, PathItem, PathOp, Value};
+use rupg_types::{NumericSign, Value};
 
 pub use crate::catalog::builtin::{later_function, later_type};
-use crate::parse::regex_locale::each_path_item;
 
 /// Fails with 2201G if an argument of `width_bucket` is NaN.
 pub(crate) fn check_bucket_arguments(arguments: &[Value]) -> Result<()> {
@@ -17,16 +16,4 @@ pub(crate) fn check_bucket_arguments(arguments: &[Value]) -> Result<()> {
         return Err(Error::new(SqlState::INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, message));
     }
     Ok(())
-}
-
-/// Fails with 42601 if `value` is a `jsonpath` with a string method of PostgreSQL 19.
-pub(crate) fn check_path_methods(value: &Value) -> Result<()> {
-    use PathOp::{Btrim, Initcap, Lower, Ltrim, Replace, Rtrim, SplitPart, Upper};
-    let Value::JsonPath(path) = value else { return Ok(()) };
-    each_path_item(&mut path.expr.clone(), &mut |item| match item {
-        PathItem::Method(Btrim | Initcap | Lower | Ltrim | Replace | Rtrim | SplitPart | Upper, _) => {
-            Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"(\" of jsonpath input"))
-        }
-        _ => Ok(()),
-    })
 }

@@ -5,8 +5,8 @@
 use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin;
 use rupg_types::{
-    Array, Inet, JsonItem, JsonToken, JsonTree, Lexeme, QueryItem, RANGE_EMPTY, RANGE_LB_INC, RANGE_LB_INF,
-    RANGE_UB_INC, RANGE_UB_INF, Range, TSQUERY_NOT, Value, oid,
+    Array, Inet, Lexeme, QueryItem, RANGE_EMPTY, RANGE_LB_INC, RANGE_LB_INF, RANGE_UB_INC, RANGE_UB_INF, Range,
+    TSQUERY_NOT, Value, oid,
 };
 
 use super::fast_path;
@@ -14,7 +14,9 @@ use crate::{
     Runtime, catalog,
     extensions::base_type,
     functions::operators::order_class,
+    interrupt,
     kernel::types::{Representation, register_type, representation},
+    native::json::{Document, Event, Kind, parse_number},
     values::{keys, stored},
 };
 
@@ -301,31 +303,34 @@ fn encode_inet(address: &Inet, out: &mut Vec<u8>) {
 /// Encodes `jsonb` so that it sorts as in PostgreSQL (manual, 8.14.4). A top-level scalar sorts like a one-element
 /// array, just before the real one-element arrays.
 fn encode_jsonb(text: &str, out: &mut Vec<u8>) -> Result<()> {
-    let tree = JsonTree::parse(text)?;
+    let document = Document::parse(text)?;
     let container = |rank, count, is_real: bool, out: &mut Vec<u8>| {
         out.push(rank);
         encode_length(count, out);
         out.push(is_real.into());
     };
 
-    for token in tree.tokens() {
-        match token {
-            JsonToken::End { .. } => {}
-            JsonToken::Key(key, _) => encode_string(key.as_bytes(), out),
-            JsonToken::Begin { raw: true, .. } => container(4, 1, false, out),
-            JsonToken::Begin { node, .. } | JsonToken::Scalar { node, .. } => match tree.item(node) {
-                JsonItem::Null => out.push(0),
-                JsonItem::String(text) => {
+    if !document.root().is_container() {
+        container(4, 1, false, out);
+    }
+    for event in document.root().events() {
+        match event? {
+            Event::End(_) => {}
+            Event::Key(key, _) => encode_string(key.string().as_bytes(), out),
+            Event::Value(node) => match node.kind() {
+                Kind::Null => out.push(0),
+                Kind::String => {
+                    interrupt::allocate(node.text().len())?;
                     out.push(1);
-                    encode_string(text.as_bytes(), out);
+                    encode_string(node.string().as_bytes(), out);
                 }
-                JsonItem::Number => {
+                Kind::Number => {
                     out.push(2);
-                    keys::write(0, &Value::Numeric(rupg_types::numeric_in(tree.text(node), -1)?), out)?;
+                    keys::write(0, &Value::Numeric(parse_number(node.text())?), out)?;
                 }
-                JsonItem::Bool(truth) => out.extend([3, (*truth).into()]),
-                JsonItem::Array(elements) => container(4, elements.len(), true, out),
-                JsonItem::Object(fields) => container(5, fields.len(), true, out),
+                Kind::Bool => out.extend([3, (node.text() == "true").into()]),
+                Kind::Array => container(4, node.len(), true, out),
+                Kind::Object => container(5, node.len(), true, out),
             },
         }
     }

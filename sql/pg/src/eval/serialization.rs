@@ -20,7 +20,7 @@ pub fn deserialize(bytes: &mut &[u8]) -> Result<Value> {
 
 /// Estimates a value's heap memory in bytes.
 pub fn value_bytes(value: &Value) -> usize {
-    /// The estimated size of an array's or row's header, and of one item of a `tsvector`, `tsquery` or `jsonpath`.
+    /// The estimated size of an array's or row's header, and of one item of a `tsvector` or `tsquery`.
     const ITEM_BYTES: usize = 96;
 
     let range = |range: &Range| size_of::<Range>() + value_bytes(&range.lower) + value_bytes(&range.upper);
@@ -38,7 +38,7 @@ pub fn value_bytes(value: &Value) -> usize {
         Value::Multirange(ranges) => ranges.iter().map(range).sum(),
         Value::TsVector(lexemes) => lexemes.len() * ITEM_BYTES,
         Value::TsQuery(items) => items.len() * ITEM_BYTES,
-        Value::JsonPath(path) => path.expr.len() * ITEM_BYTES,
+        Value::JsonPath(path) => crate::native::json::path::heap_bytes(path),
         _ => 0,
     }
 }
@@ -248,6 +248,6 @@ impl Codec for JsonPath {
         text.write(out);
     }
     fn read(input: &mut &[u8]) -> Option<Self> {
-        rupg_types::jsonpath_parse(&String::read(input)?, false, &|_, _| Ok(())).ok()
+        crate::native::json::path::parse(&String::read(input)?).ok()
     }
 }

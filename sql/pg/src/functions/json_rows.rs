@@ -4,12 +4,25 @@
 //! Each column takes the JSON value whose key is the column's name. An object fills a composite type and an array fills
 //! an array type; any other value goes as text through the type's input function.
 
+use std::{borrow::Cow, collections::HashMap};
+
 use rupg_common::{Error, Result, SqlState};
-use rupg_func::{Call, Session, type_error};
-use rupg_types::{Array, ArrayDim, JsonItem, JsonTree, Record, Value, oid};
+use rupg_func::{Call, Session};
+use rupg_types::{Array, ArrayDim, MAXDIM, Record, Value, oid};
 
 use super::column_definitions::{self, ResultColumn};
-use crate::catalog;
+use crate::{
+    StackGuard, catalog,
+    eval::value_bytes,
+    interrupt,
+    native::json::{self, Document, Kind, Node},
+    stack::{MAX_PARSE_DEPTH, too_deep},
+};
+
+/// The steps that the conversion of one value counts for.
+const FIELD_STEPS: usize = 8;
+/// The fields of an object are searched for each of so many columns. For more, they are hashed.
+const MAX_SEARCHED_COLUMNS: usize = 16;
 
 /// The signature of a function that converts JSON to rows, such as `json_populate_record`.
 #[derive(Clone, Copy, Debug)]
@@ -75,27 +88,31 @@ pub(crate) fn populate_rows(form: Signature, call: &Call<'_>, arguments: &[Value
         return Ok(if form.returns_set { Vec::new() } else { vec![base_record] });
     };
 
-    let tree = JsonTree::parse(json).map_err(type_error)?;
-    let populator = RecordPopulator { tree: &tree, session: call.session };
+    let document = Document::decoded(json)?;
+    let root = document.root();
+    let populator = RecordPopulator { session: call.session };
     if !form.returns_set {
-        return Ok(vec![populator.populate_composite(0, call.ret, &fields, base)?]);
+        return Ok(vec![populator.populate_composite(root, call.ret, &fields, base)?]);
     }
 
     let wrong = |description: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, description);
-    let JsonItem::Array(items) = tree.item(0) else {
-        let kind = if matches!(tree.item(0), JsonItem::Object(_)) { "an object" } else { "a scalar" };
+    if root.kind() != Kind::Array {
+        let kind = if root.kind() == Kind::Object { "an object" } else { "a scalar" };
         return Err(wrong(format!("cannot call {} on {kind}", form.name)));
-    };
-    let row = |at: &usize| match tree.item(*at) {
-        JsonItem::Object(_) => populator.populate_composite(*at, call.ret, &fields, base),
-        _ => Err(wrong(format!("argument of {} must be an array of objects", form.name))),
-    };
-    items.iter().map(row).collect()
+    }
+    let mut rows = Vec::new();
+    for object in root.members() {
+        if object.kind() != Kind::Object {
+            return Err(wrong(format!("argument of {} must be an array of objects", form.name)));
+        }
+        json::push(&mut rows, populator.populate_composite(object, call.ret, &fields, base)?)?;
+    }
+    Ok(rows)
 }
 
 /// Converts a document to an array or a row, or to a domain over one. Returns `None` if the type is of another kind.
 pub(crate) fn to_array_or_row(
-    tree: &JsonTree<'_>,
+    root: Node<'_>,
     type_oid: u32,
     type_mod: i32,
     runtime: &dyn Session,
@@ -107,11 +124,11 @@ pub(crate) fn to_array_or_row(
         _ => return None,
     };
 
-    if !matches!(tree.item(0), JsonItem::Array(_) | JsonItem::Object(_)) {
+    if !root.is_container() {
         return Some(Err(Error::new(state, message)));
     }
     let column = ResultColumn { name: String::new(), oid: type_oid, type_mod };
-    Some(RecordPopulator { tree, session: runtime }.populate_field(Some(0), &column, None))
+    Some(RecordPopulator { session: runtime }.populate_field(Some(root), &column, None))
 }
 
 /// Returns the fields of a composite type, or of a domain over one.
@@ -142,9 +159,41 @@ fn unknown_row_type_error(form: Signature) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint)
 }
 
+/// Returns the value of each column's key. If a key occurs several times, the last occurrence wins.
+fn members_named<'d>(object: Node<'d>, columns: &[ResultColumn]) -> Result<Vec<Option<Node<'d>>>> {
+    if columns.len() <= MAX_SEARCHED_COLUMNS {
+        interrupt::step(columns.len() * object.len())?;
+        let member = |column: &ResultColumn| object.fields().rfind(|(key, _)| key.string() == column.name.as_str());
+        return Ok(columns.iter().map(|column| member(column).map(|(_, value)| value)).collect());
+    }
+
+    let mut members: HashMap<&str, _> = columns.iter().map(|column| (column.name.as_str(), None)).collect();
+    for (key, value) in object.fields() {
+        interrupt::step(1)?;
+        if let Some(member) = members.get_mut(&*key.string()) {
+            *member = Some(value);
+        }
+    }
+    Ok(columns.iter().map(|column| members[column.name.as_str()]).collect())
+}
+
+/// Returns the dimensions of an array, which its first elements decide. Fails with 54000 for more than an SQL array
+/// has, and like PostgreSQL with 54001 for far more.
+fn count_dimensions(array: Node<'_>) -> Result<usize> {
+    let nested =
+        std::iter::successors(Some(array), |outer| outer.element(0).filter(|inner| inner.kind() == Kind::Array));
+    match nested.take(MAX_PARSE_DEPTH + 1).count() {
+        count if count <= MAXDIM => Ok(count),
+        count if count > MAX_PARSE_DEPTH => Err(too_deep()),
+        count => {
+            let message = format!("number of array dimensions ({count}) exceeds the maximum allowed ({MAXDIM})");
+            Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
+        }
+    }
+}
+
 /// Converts the nodes of one JSON document to SQL values.
 struct RecordPopulator<'a> {
-    tree: &'a JsonTree<'a>,
     session: &'a dyn Session,
 }
 
@@ -154,8 +203,7 @@ struct ArrayReader<'a> {
     key: &'a str,
     oid: u32,
     type_mod: i32,
-    /// The number of dimensions, known once the first non-array element has been seen.
-    dimension_count: Option<usize>,
+    dimension_count: usize,
     /// The length of each array dimension, once known. The next field, `element_counts`, counts the elements read so
     /// far in each dimension.
     lengths: Vec<Option<i32>>,
@@ -164,25 +212,33 @@ struct ArrayReader<'a> {
 }
 
 impl RecordPopulator<'_> {
-    /// Converts the JSON object at node `at` to a row of a named composite type, or of `record`.
-    fn populate_composite(&self, at: usize, row: u32, fields: &[ResultColumn], base: Option<&Record>) -> Result<Value> {
-        let JsonItem::Object(members) = self.tree.item(at) else {
-            let kind = if matches!(self.tree.item(at), JsonItem::Array(_)) { "an array" } else { "a scalar" };
+    /// Converts a JSON object to a row of a named composite type, or of `record`.
+    fn populate_composite(
+        &self,
+        object: Node<'_>,
+        row: u32,
+        fields: &[ResultColumn],
+        base: Option<&Record>,
+    ) -> Result<Value> {
+        if object.kind() != Kind::Object {
+            let kind = if object.kind() == Kind::Array { "an array" } else { "a scalar" };
             let message = format!("cannot call populate_composite on {kind}");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
-        };
+        }
+        let _guard = StackGuard::enter()?;
 
         let mut record = Record {
             types: fields.iter().map(|field| field.oid).collect(),
             values: Vec::with_capacity(fields.len()),
             names: (row == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect()),
         };
-        for (number, field) in fields.iter().enumerate() {
-            // If a key occurs several times, the last occurrence wins.
-            let member = members.iter().rev().find(|(key, _)| *key == field.name).map(|(_, at)| *at);
+        for (number, (field, member)) in fields.iter().zip(members_named(object, fields)?).enumerate() {
             let before = base.and_then(|base| base.values.get(number));
             record.values.push(match (member, before) {
-                (None, Some(before)) => before.clone(),
+                (None, Some(before)) => {
+                    interrupt::allocate(value_bytes(before))?;
+                    before.clone()
+                }
                 _ => self.populate_field(member, field, before)?,
             });
         }
@@ -200,8 +256,9 @@ impl RecordPopulator<'_> {
 
     /// Converts a JSON value to the type of the column `field`. `member` is the node of the JSON member whose key is
     /// the column's name, or `None` if there is no such member.
-    fn populate_field(&self, member: Option<usize>, field: &ResultColumn, before: Option<&Value>) -> Result<Value> {
+    fn populate_field(&self, member: Option<Node<'_>>, field: &ResultColumn, before: Option<&Value>) -> Result<Value> {
         let ResultColumn { name, oid: field_type, type_mod } = field;
+        interrupt::step(FIELD_STEPS)?;
         let row = catalog::type_of(*field_type);
         if let Some(domain) = row.as_ref().and_then(|row| row.domain()) {
             let type_mod = if domain.typmod == -1 { *type_mod } else { domain.typmod };
@@ -209,40 +266,37 @@ impl RecordPopulator<'_> {
             return self.check_domain(*field_type, self.populate_field(member, &base, before)?);
         }
 
-        let Some(at) = member.filter(|at| !matches!(self.tree.item(*at), JsonItem::Null)) else {
+        let Some(node) = member.filter(|node| node.kind() != Kind::Null) else {
             return Ok(Value::Null);
         };
-        let is_string = matches!(self.tree.item(at), JsonItem::String(_));
+        let is_string = node.kind() == Kind::String;
         let element = row.filter(|row| row.category == b'A' && row.element != 0).map(|row| row.element);
         match (element, type_fields(*field_type)) {
-            (Some(element), _) if !is_string => self.populate_array(at, name, element, *type_mod),
+            (Some(element), _) if !is_string => self.populate_array(node, name, element, *type_mod),
             (_, Some(fields)) if !is_string => {
                 let before = if let Some(Value::Record(before)) = before { Some(&**before) } else { None };
-                self.populate_composite(at, *field_type, &fields, before)
+                self.populate_composite(node, *field_type, &fields, before)
             }
-            _ => self.check_domain(*field_type, self.populate_scalar(at, *field_type, *type_mod)?),
+            _ => self.check_domain(*field_type, self.populate_scalar(node, *field_type, *type_mod)?),
         }
     }
 
-    fn populate_scalar(&self, at: usize, type_oid: u32, type_mod: i32) -> Result<Value> {
-        let text = match self.tree.item(at) {
-            JsonItem::String(text) if !matches!(type_oid, oid::JSON | oid::JSONB) => text,
-            _ => self.tree.text(at),
-        };
-        crate::kernel::input(type_oid, text, type_mod, self.session)
+    fn populate_scalar(&self, node: Node<'_>, type_oid: u32, type_mod: i32) -> Result<Value> {
+        let text = if matches!(type_oid, oid::JSON | oid::JSONB) { Cow::Borrowed(node.text()) } else { node.string() };
+        crate::kernel::input(type_oid, &text, type_mod, self.session)
     }
 
-    fn populate_array(&self, at: usize, key: &str, oid: u32, type_mod: i32) -> Result<Value> {
+    fn populate_array(&self, array: Node<'_>, key: &str, oid: u32, type_mod: i32) -> Result<Value> {
         let mut elements = ArrayReader {
             key,
             oid,
             type_mod,
-            dimension_count: None,
+            dimension_count: count_dimensions(array)?,
             lengths: Vec::new(),
             element_counts: Vec::new(),
             values: Vec::new(),
         };
-        self.populate_dimension(at, 1, &mut elements)?;
+        self.populate_dimension(array, 1, &mut elements)?;
 
         let lengths: Vec<i32> = elements.lengths.iter().map(|length| length.unwrap_or_default()).collect();
         if lengths.contains(&0) {
@@ -252,27 +306,26 @@ impl RecordPopulator<'_> {
         Ok(Value::Array(Box::new(Array { dims, values: elements.values })))
     }
 
-    /// Reads the JSON array at node `at` as dimension `level`, counted from 1.
-    fn populate_dimension(&self, at: usize, level: usize, elements: &mut ArrayReader<'_>) -> Result<()> {
-        let JsonItem::Array(items) = self.tree.item(at) else { return Err(elements.expected_array_error(level - 1)) };
+    /// Reads a JSON array as dimension `level`, counted from 1.
+    fn populate_dimension(&self, array: Node<'_>, level: usize, elements: &mut ArrayReader<'_>) -> Result<()> {
+        interrupt::step(1)?;
+        if array.kind() != Kind::Array {
+            return Err(elements.expected_array_error(level - 1));
+        }
 
         if elements.element_counts.len() < level {
             elements.element_counts.push(0);
             elements.lengths.push(None);
         }
-        let is_array = |at: &usize| matches!(self.tree.item(*at), JsonItem::Array(_));
-        if elements.dimension_count.is_none() && !items.first().is_some_and(is_array) {
-            elements.dimension_count = Some(level);
-        }
 
-        for item in items {
-            if elements.dimension_count == Some(level) {
+        for item in array.members() {
+            if level == elements.dimension_count {
                 let field =
                     ResultColumn { name: elements.key.to_owned(), oid: elements.oid, type_mod: elements.type_mod };
-                let value = self.populate_field(Some(*item), &field, None)?;
-                elements.values.push((!value.is_null()).then_some(value));
+                let value = self.populate_field(Some(item), &field, None)?;
+                json::push(&mut elements.values, (!value.is_null()).then_some(value))?;
             } else {
-                self.populate_dimension(*item, level + 1, elements)?;
+                self.populate_dimension(item, level + 1, elements)?;
             }
             elements.element_counts[level - 1] += 1;
         }

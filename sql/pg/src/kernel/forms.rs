@@ -15,7 +15,6 @@ use super::{
 use crate::{
     catalog, interrupt,
     native::system::{name_cost, type_io},
-    parse::value_nesting,
 };
 
 /// Transforms one value of an extension-defined type, given as its output text. `None` leaves the value unchanged.
@@ -78,9 +77,6 @@ pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Sess
     if let Some(base) = find_by_oid(base_oid) {
         interrupt::allocate(type_io::EXTENSION_FACTOR * text.len())?;
         return check_typmod(base_oid, Value::Text((base.input)(text)?), type_mod);
-    }
-    if base_oid == oid::JSONPATH {
-        value_nesting::check_jsonpath(text.as_bytes())?;
     }
 
     register_type(type_oid);

@@ -6,7 +6,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Snapshot, Value, oid};
 
 use super::{below_domains, element_type};
-use crate::catalog;
+use crate::{catalog, native::json::path};
 
 static IS_UNCOMMITTED_LABEL: OnceLock<fn(u32) -> bool> = OnceLock::new();
 
@@ -34,7 +34,8 @@ fn has_invalid_bound(snapshot: &[u8]) -> bool {
     Snapshot::from_bytes(snapshot).is_some_and(|snapshot| snapshot.xmin as u32 == 0 || snapshot.xmax as u32 == 0)
 }
 
-/// Checks a value and the values inside it. Fails with 55P04 for an enum label that is not committed yet.
+/// Checks a value and the values inside it. Fails with 55P04 for an enum label that is not committed yet, and like
+/// [`path::check`].
 pub(crate) fn check(type_oid: u32, value: &Value) -> Result<()> {
     match value {
         Value::Oid(label) if IS_UNCOMMITTED_LABEL.get().is_some_and(|test| test(*label)) => {
@@ -46,6 +47,7 @@ pub(crate) fn check(type_oid: u32, value: &Value) -> Result<()> {
                     .with_hint("New enum values must be committed before they can be used."))
             })
         }
+        Value::JsonPath(parsed) => path::check(parsed),
         Value::Array(array) => {
             let element = element_type(type_oid).unwrap_or_default();
             array.values.iter().flatten().try_for_each(|item| check(element, item))

@@ -1,6 +1,5 @@
 //! Parsing with PostgreSQL's grammar, and the parsed forms of utility statements other than DDL.
 
-pub(crate) mod back_references;
 pub mod backslashes;
 pub mod control;
 pub mod copy;
@@ -19,5 +18,4 @@ pub(crate) mod regex_locale;
 pub mod settings;
 pub(crate) mod subject;
 pub(crate) mod tokens;
-pub(crate) mod value_nesting;
 pub mod walk;

@@ -20,9 +20,8 @@ use crate::{
     functions::domains,
     interrupt,
     kernel::{self, register_type},
-    native::{Estimate, system::type_io},
+    native::{Estimate, json, system::type_io},
     oids::FIRST_USER,
-    parse::value_nesting,
     runtime::Runtime,
 };
 
@@ -172,8 +171,8 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
     if let Some(value) = forms::receive(oid, type_mod, bytes) {
         return value;
     }
-    if oid == oid::JSONPATH {
-        value_nesting::check_jsonpath(bytes)?;
+    if let Some(value) = json::receive(oid, bytes) {
+        return value;
     }
     if oid == oid::ANYARRAY
         && let Some(element_type) = binary_array_type(bytes)
@@ -183,6 +182,10 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
 
     let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
     let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);
+    let has_own_form = |oid: u32| {
+        matches!(below_domains(oid, -1).0, oid::TSQUERY | oid::TIMETZ | oid::JSON | oid::JSONB | oid::JSONPATH)
+    };
+    let has_own_bounds = |subtype: u32| is_row(subtype) || below_domains(subtype, -1).0 == oid::JSONB;
     match element {
         // PostgreSQL can send the following three kinds of value but refuses to receive them. FlareDB must decode them,
         // because tables and results store the binary form.
@@ -196,14 +199,13 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
             Ok(value)
         }
         None if is_row(oid) => receive_row(&mut Recv::new(bytes), session_snapshot),
-        Some(element) if is_row(element) || matches!(element, oid::TSQUERY | oid::TIMETZ | oid::JSONPATH) => {
+        Some(element) if is_row(element) || has_own_form(element) => {
             let mut first_error = None;
             let array = array_recv(&mut Recv::new(bytes), element, |bytes| {
-                let received = match element {
-                    oid::TSQUERY | oid::TIMETZ | oid::JSONPATH => {
-                        receive(element, type_mod, bytes.rest(), session_snapshot)
-                    }
-                    _ => receive_row(bytes, session_snapshot),
+                let received = if is_row(element) {
+                    receive_row(bytes, session_snapshot)
+                } else {
+                    receive(element, type_mod, bytes.rest(), session_snapshot)
                 };
                 Ok(received.unwrap_or_else(|error| {
                     first_error.get_or_insert(error);
@@ -212,8 +214,8 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
             })?;
             first_error.map_or_else(|| Ok(Value::Array(Box::new(array))), Err)
         }
-        None if builtin::range_subtype(oid).is_some_and(is_row) => receive_range(oid, bytes, session_snapshot),
-        None if builtin::multirange_range(oid).and_then(builtin::range_subtype).is_some_and(is_row) => {
+        None if builtin::range_subtype(oid).is_some_and(has_own_bounds) => receive_range(oid, bytes, session_snapshot),
+        None if builtin::multirange_range(oid).and_then(builtin::range_subtype).is_some_and(has_own_bounds) => {
             let range = builtin::multirange_range(oid).unwrap_or_default();
             let mut ranges = Vec::new();
             multirange_recv(&mut Recv::new(bytes), |bytes| {
@@ -245,7 +247,7 @@ fn receive_large_zone_timetz(bytes: &[u8]) -> Option<Value> {
     (is_far && (0..=DAY_US).contains(&time)).then_some(Value::TimeTz(time, zone))
 }
 
-/// Decodes the binary form of a range whose bounds are rows, like PostgreSQL's `range_recv`.
+/// Decodes the binary form of a range whose bounds are rows or `jsonb`, like PostgreSQL's `range_recv`.
 fn receive_range(oid: u32, bytes: &[u8], session_snapshot: &SessionSnapshot) -> Result<Value> {
     let (flags, lower, upper) = range_recv(&mut Recv::new(bytes)).map_err(rupg_func::type_error)?;
     let subtype = builtin::range_subtype(oid).unwrap_or_default();
@@ -312,5 +314,6 @@ pub(crate) fn append_json(
     let value = &*any_array::keep_json_forms(type_oid, value);
     register_type(type_oid);
     let (printed_type, value) = kernel::to_printable(type_oid, value, runtime);
+    json::building_cost(std::slice::from_ref(&*value)).admit()?;
     rupg_func::json_value(printed_type, &value, is_key, runtime, text)
 }

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     SessionSnapshot, catalog,
     kernel::types::{Representation, representation},
+    native::json,
     oids::FIRST_USER,
 };
 
@@ -218,7 +219,9 @@ fn read_builtin(type_oid: u32, typmod: i32, reader: &mut Recv<'_>) -> Option<Val
         oid::FLOAT4 => Value::Float4(reader.f32().ok()?),
         oid::FLOAT8 => Value::Float8(reader.f64().ok()?),
         oid::NUMERIC => Value::Numeric(rupg_types::numeric_recv(reader, typmod).ok()?),
-        oid::TEXT => Value::text(reader.text().ok()?),
+        oid::TEXT | oid::JSON => Value::text(reader.text().ok()?),
+        // A stored text is normalised already.
+        oid::JSONB if reader.byte().ok()? == json::BINARY_VERSION => Value::text(reader.text().ok()?),
         oid::VARCHAR => Value::text(rupg_types::varchar_in(reader.text().ok()?, typmod).ok()?),
         oid::UUID => Value::Uuid(reader.uuid().ok()?),
         oid::INET | oid::CIDR => Value::Inet(rupg_types::inet_recv(reader, type_oid == oid::CIDR).ok()?),

@@ -14,9 +14,13 @@
 use std::collections::BTreeSet;
 
 use rupg_common::Result;
-use rupg_types::{JsonItem, JsonTree, QueryItem, TSQUERY_NOT, TSQUERY_OR, Value, oid};
+use rupg_types::{QueryItem, TSQUERY_NOT, TSQUERY_OR, Value, oid};
 
-use crate::values::{keys, stored};
+use crate::{
+    interrupt,
+    native::json::{self, Document, Event, Kind, Node},
+    values::{keys, stored},
+};
 
 /// The maximum length of a term (key) in an inverted index. Longer terms are truncated, so a search may find false
 /// matches with the same prefix.
@@ -59,7 +63,7 @@ fn truncated_term(parts: &[&[u8]]) -> Vec<u8> {
 /// Returns the terms (keys) under which an inverted index stores a value. NULL has none.
 pub fn of(type_oid: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     Ok(match value {
-        Value::Text(text) if type_oid == oid::JSONB => json_terms(&JsonTree::parse(text)?),
+        Value::Text(text) if type_oid == oid::JSONB => json_terms(Document::parse(text.as_str())?.root())?,
         Value::Text(text) => trigrams(text),
         Value::TsVector(lexemes) => lexemes.iter().map(|lexeme| truncated_term(&[lexeme.word.as_bytes()])).collect(),
         Value::Array(array) => {
@@ -130,29 +134,35 @@ fn top_level_key_term(key: &str) -> Vec<u8> {
 
 /// Returns the inverted-index terms of a JSON document: each scalar with the path of keys that leads to it, and each
 /// top-level key. Paths omit array positions, because `@>` ignores them.
-fn json_terms(tree: &JsonTree<'_>) -> BTreeSet<Vec<u8>> {
+fn json_terms(root: Node<'_>) -> Result<BTreeSet<Vec<u8>>> {
     let mut terms = BTreeSet::new();
-    let mut next = vec![(0, Vec::new())];
-    while let Some((at, path)) = next.pop() {
-        let scalar = match tree.item(at) {
-            JsonItem::Array(elements) => {
-                next.extend(elements.iter().map(|element| (*element, path.clone())));
-                continue;
+    // The path of the next value, and its length at each open container.
+    let mut path = Vec::new();
+    let mut path_lengths = Vec::new();
+
+    for event in root.events() {
+        path.truncate(MAX_TERM_BYTES);
+        interrupt::step(path.len() / 16)?;
+        match event? {
+            Event::Key(key, _) => {
+                path.truncate(path_lengths.last().copied().unwrap_or(0));
+                if path.is_empty() {
+                    terms.insert(top_level_key_term(&key.string()));
+                }
+                path.extend(truncated_term(&[b".", key.string().as_bytes()]));
             }
-            JsonItem::Object(fields) => {
-                terms.extend(fields.iter().filter(|_| path.is_empty()).map(|(key, _)| top_level_key_term(key)));
-                next.extend(fields.iter().map(|(key, field)| (*field, truncated_term(&[&path, b".", key.as_bytes()]))));
-                continue;
+            Event::Value(node) if node.is_container() => json::push(&mut path_lengths, path.len())?,
+            Event::Value(node) => {
+                terms.insert(match node.kind() {
+                    Kind::String if path.is_empty() => top_level_key_term(&node.string()),
+                    Kind::String => truncated_term(&[&path, b"\"", node.string().as_bytes()]),
+                    _ => truncated_term(&[&path, b"=", keys::trim_trailing_zeros(node.text()).as_bytes()]),
+                });
             }
-            JsonItem::String(text) if path.is_empty() => top_level_key_term(text),
-            JsonItem::String(text) => truncated_term(&[&path, b"\"", text.as_bytes()]),
-            JsonItem::Number | JsonItem::Bool(_) | JsonItem::Null => {
-                truncated_term(&[&path, b"=", keys::trim_trailing_zeros(tree.text(at)).as_bytes()])
-            }
-        };
-        terms.insert(scalar);
+            Event::End(_) => path.truncate(path_lengths.pop().unwrap_or(0)),
+        }
     }
-    terms
+    Ok(terms)
 }
 
 fn trigrams(text: &str) -> BTreeSet<Vec<u8>> {

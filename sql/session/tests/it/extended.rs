@@ -262,8 +262,7 @@ async fn deepest_statements() {
         assert_eq!(simple(&mut session, &sql).await.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
     }
 
-    // A path's operators are counted before it is parsed, which would give a syntax error here.
-    let path = format!("repeat('*', {})", pg::stack::MAX_PARSE_DEPTH + 1);
+    let path = format!("('1' || repeat('*1', {}))", pg::stack::MAX_PARSE_DEPTH + 1);
     for sql in [
         format!("select {path}::jsonpath"),
         format!("select ('{{' || {path} || '}}')::jsonpath[]"),

@@ -231,7 +231,7 @@ async fn a_comment_has_up_to_8_000_000_bytes_and_one_transaction_writes_more_of_
 }
 
 #[test]
-fn a_tsquery_and_a_jsonpath_nest_about_1_000_levels() {
+fn a_tsquery_nests_about_1_000_levels_and_a_jsonpath_10_000() {
     on_a_server_thread(check_tsquery_and_jsonpath);
 }
 
@@ -241,7 +241,7 @@ async fn check_tsquery_and_jsonpath() {
     let tsquery = |levels: usize| format!("SELECT numnode('a{}'::tsquery)", " | a".repeat(levels));
     let jsonpath = |levels: usize| format!("SELECT '{}'::jsonpath IS NULL", nested("(", "1", ")", levels));
 
-    for (shallow, deep) in [(tsquery(950), tsquery(1050)), (jsonpath(950), jsonpath(1050))] {
+    for (shallow, deep) in [(tsquery(950), tsquery(1050)), (jsonpath(9950), jsonpath(10_050))] {
         run(&mut session, &shallow).await;
         assert_eq!(rows(&mut session, &deep).await.unwrap_err().sqlstate.0, "54001");
     }

@@ -7,7 +7,7 @@ use std::{borrow::Cow, ops::Range};
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
-use rupg_types::{JsonTree, Value, json_index, oid};
+use rupg_types::{Value, json_index, oid};
 
 use super::Place;
 use crate::{
@@ -16,9 +16,14 @@ use crate::{
         fast_path::jsonb::needs_escapes,
         node::{CompiledExpr, EvalScope},
     },
+    interrupt,
     jsonb_index::JsonbText,
+    native::json,
     tree::{Expr, ExprKind, Func},
 };
+
+/// A value is scanned for each of so many keys, or steps of a path. For more, it is parsed once.
+const MAX_SCANS: usize = 8;
 
 /// How an operand selects a part of a value.
 #[derive(Clone, Copy)]
@@ -131,7 +136,14 @@ impl Compiler<'_> {
             for (step, operand) in &steps {
                 part = operand.inspect(scope, |operand, scope| {
                     let Some(outer) = part.clone() else { return Ok(None) };
-                    let inner = select(read_part(&place, outer.clone(), scope)?, *step, operand);
+                    interrupt::step(outer.len() / 64)?;
+                    let value = read_part(&place, outer.clone(), scope)?;
+                    let inner = match operand {
+                        Value::Array(path) if path.values.len() > MAX_SCANS => {
+                            json::find_path(value.text, &path.values)?
+                        }
+                        _ => select(value, *step, operand),
+                    };
                     Ok(inner.map(|inner| within(&outer, &inner)))
                 })?;
             }
@@ -202,7 +214,7 @@ fn escape(key: &str) -> Cow<'_, str> {
 fn output_value(part: JsonbText<'_>, output: Output, keys: &Value) -> Result<Value> {
     match output {
         Output::Jsonb => Ok(Value::text(part.text)),
-        Output::Text => as_text(part.text),
+        Output::Text => Ok(as_text(part.text)),
         Output::ArrayLength => array_length(part),
         Output::TypeName => Ok(Value::text(match part.text.as_bytes().first() {
             Some(b'{') => "object",
@@ -214,6 +226,9 @@ fn output_value(part: JsonbText<'_>, output: Output, keys: &Value) -> Result<Val
         })),
         Output::HasAnyKey | Output::HasAllKeys => Ok(match keys {
             Value::Text(key) => Value::Bool(part.has_key(&escape(key))),
+            Value::Array(array) if array.values.len() > MAX_SCANS => {
+                Value::Bool(json::has_keys(part.text, keys, output == Output::HasAllKeys)?)
+            }
             Value::Array(keys) => {
                 // NULL keys do not count.
                 let mut keys = keys.values.iter().flatten().filter_map(Value::as_str);
@@ -226,19 +241,12 @@ fn output_value(part: JsonbText<'_>, output: Output, keys: &Value) -> Result<Val
 }
 
 /// Converts a part as `->>` does: a string loses its quotes and escapes, and `null` becomes NULL.
-fn as_text(part: &str) -> Result<Value> {
-    if part == "null" {
-        return Ok(Value::Null);
+fn as_text(part: &str) -> Value {
+    match part.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        Some(string) => Value::text(json::unescape(string)),
+        None if part == "null" => Value::Null,
+        None => Value::text(part),
     }
-    let Some(string) = part.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else {
-        return Ok(Value::text(part));
-    };
-    if !string.contains('\\') {
-        return Ok(Value::text(string));
-    }
-
-    let tree = JsonTree::parse(part).map_err(rupg_func::type_error)?;
-    Ok(tree.as_text(0).map_or(Value::Null, Value::Text))
 }
 
 /// Implements `jsonb_array_length`. Fails with 22023 for an object or a scalar.

@@ -1,7 +1,7 @@
 //! Operations on `jsonb` without parsing. A `jsonb` value is held as its normalised text: `{"a": 1, "b": [2, 3]}`.
 //!
 //! The operators here are fast paths. They return `None` for any case that they leave to the general implementation in
-//! the rupg library.
+//! `native::json`.
 
 use rupg_common::Result;
 use rupg_func::{Call, Session};
@@ -9,7 +9,9 @@ use rupg_types::{Record, Value, oid};
 
 use crate::{
     eval::{node::malformed_expr_error, value_bytes},
+    interrupt,
     jsonb_index::split_value,
+    native::json::normalize,
 };
 
 /// `pg_proc.oid` of [`to_jsonb`].
@@ -39,12 +41,13 @@ fn write_value(type_oid: u32, value: &Value, session: &dyn Session, out: &mut St
             }
             out.push('}');
         }
-        // For strings, floats, arrays and rows, the JSON text may not be in `jsonb`'s normalised form. So normalise it
-        // with `jsonb_in`.
+        // For strings, floats, arrays and rows, the JSON text may not be in `jsonb`'s normalised form. So normalise it.
         (_, Value::Text(_) | Value::Float4(_) | Value::Float8(_) | Value::Array(_) | Value::Record(_)) => {
             let mut json = String::new();
             rupg_func::json_value(type_oid, value, false, session, &mut json)?;
-            out.push_str(&rupg_types::jsonb_in(&json)?);
+            let normalized = normalize(&json)?;
+            interrupt::allocate(normalized.len())?;
+            out.push_str(&normalized);
         }
         _ => rupg_func::json_value(type_oid, value, false, session, out)?,
     }
@@ -72,14 +75,21 @@ fn write_string(text: &str, out: &mut String) {
 }
 
 /// Returns true if the text needs JSON escapes. The loop has no early exit, so that it can be vectorised.
-pub(in crate::eval) fn needs_escapes(text: &str) -> bool {
+pub(crate) fn needs_escapes(text: &str) -> bool {
     text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
 }
 
 /// The fast path of `jsonb @> jsonb` for two objects. Returns `None` if the general implementation must handle the case.
 pub(super) fn contains(document: &str, pattern: &str) -> Option<bool> {
+    /// The document is scanned for each field of the pattern.
+    const MAX_FIELDS: usize = 8;
+
     let mut rest = pattern.strip_prefix('{').filter(|_| document.starts_with('{'))?;
-    while rest != "}" {
+    for _ in 0..=MAX_FIELDS {
+        if rest == "}" {
+            return Some(true);
+        }
+
         let (name, after_name) = split_value(rest)?;
         let (pattern_value, after_value) = split_value(after_name.strip_prefix(": ")?)?;
         let Some(field_value) = find_field(document, name.strip_prefix('"')?.strip_suffix('"')?)? else {
@@ -95,7 +105,7 @@ pub(super) fn contains(document: &str, pattern: &str) -> Option<bool> {
         }
         rest = after_value.strip_prefix(", ").unwrap_or(after_value);
     }
-    Some(true)
+    None
 }
 
 /// The text of a field's value; `Some(None)` if the object has no such field.

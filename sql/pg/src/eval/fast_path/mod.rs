@@ -4,7 +4,7 @@
 //! (its general implementation in the rupg library) then runs instead.
 
 pub(crate) mod decimal;
-pub(super) mod jsonb;
+pub(crate) mod jsonb;
 
 use std::cmp::Ordering;
 

@@ -1,13 +1,15 @@
 //! SQL/JSON (manual, 9.16): the constructors and IS JSON here, the query functions in [`query`], and JSON_TABLE in
 //! [`table`].
 //!
-//! The rupg library builds documents and runs paths. These modules connect its kernels to compiled expressions, and
-//! convert results with FlareDB's input functions, which know extension types and nested domains.
+//! `native::json` reads documents and runs paths. These modules connect it to compiled expressions, and convert results
+//! with FlareDB's input functions, which know extension types and nested domains.
 
 mod query;
 mod table;
 
-use rupg_common::Result;
+use std::collections::{HashMap, HashSet};
+
+use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Value, oid};
 
 use super::{
@@ -17,6 +19,7 @@ use super::{
 use crate::{
     Runtime,
     extensions::base_type::runtime::with_json_casts,
+    native::json::{self, Output},
     tree::{IsJson, JsonCtor, JsonCtorKind, JsonFormatKind, JsonItemType},
     values::io::append_json,
 };
@@ -28,7 +31,9 @@ impl Compiler<'_> {
         let unique = test.unique;
         let is_parsed = test.base_type != oid::TEXT;
         Ok(CompiledExpr::predicate(move |scope| {
-            operand.inspect(scope, |value, _| Ok(value.as_str().map(|text| is_json(text, is_parsed, item, unique))))
+            operand.inspect(scope, |value, _| {
+                value.as_str().map(|text| is_json(text, is_parsed, item, unique)).transpose()
+            })
         }))
     }
 
@@ -56,7 +61,7 @@ impl Compiler<'_> {
 }
 
 /// Computes IS JSON. With `is_parsed`, the text is known to be well-formed.
-fn is_json(text: &str, is_parsed: bool, item: JsonItemType, unique: bool) -> bool {
+fn is_json(text: &str, is_parsed: bool, item: JsonItemType, unique: bool) -> Result<bool> {
     let start = text.trim_ascii_start();
     let has_shape = match item {
         JsonItemType::Any => true,
@@ -64,38 +69,103 @@ fn is_json(text: &str, is_parsed: bool, item: JsonItemType, unique: bool) -> boo
         JsonItemType::Array => start.starts_with('['),
         JsonItemType::Scalar => !start.starts_with(['{', '[']),
     };
-    has_shape
-        && (is_parsed || rupg_types::json_in(text).is_ok())
-        && (!unique || rupg_func::json_ctor_parse(text, false).is_ok())
+    if !has_shape || (is_parsed && !unique) {
+        return Ok(has_shape);
+    }
+
+    let outcome = if unique { json::has_unique_keys(text) } else { json::check_syntax(text).map(|()| true) };
+    outcome.or_else(|error| if error.state().class() == "22" { Ok(false) } else { Err(error) })
 }
 
 /// Builds the `json` or `jsonb` value of a constructor from the values of its arguments.
 fn construct(constructor: &JsonCtor, mut values: Vec<Value>, runtime: &Runtime<'_>) -> Result<Value> {
-    let JsonCtor { kind, unique, absent_on_null, .. } = *constructor;
     let is_jsonb = constructor.returning.format.kind == JsonFormatKind::Jsonb;
-    if matches!(kind, JsonCtorKind::Parse | JsonCtorKind::Serialize) {
-        return match values.pop() {
-            Some(Value::Text(text)) if unique => rupg_func::json_ctor_parse(&text, is_jsonb),
-            value => Ok(value.unwrap_or(Value::Null)),
-        };
-    }
+    let text = match (constructor.kind, &mut values[..]) {
+        (JsonCtorKind::Parse | JsonCtorKind::Serialize, [Value::Text(text)]) if constructor.unique => {
+            if !json::has_unique_keys(text)? {
+                return Err(duplicate_key_error(None));
+            }
+            std::mem::take(text)
+        }
+        (JsonCtorKind::Parse | JsonCtorKind::Serialize, _) | (JsonCtorKind::Scalar, [Value::Null]) => {
+            return Ok(values.pop().unwrap_or(Value::Null));
+        }
+        (kind, _) => {
+            let mut texts = argument_texts(constructor, values, runtime)?;
+            match kind {
+                JsonCtorKind::Object => object_text(constructor, &texts, is_jsonb)?,
+                JsonCtorKind::Scalar => texts.pop().flatten().unwrap_or_default(),
+                _ => array_text(&texts, constructor.absent_on_null)?,
+            }
+        }
+    };
+    Ok(Value::Text(if is_jsonb { json::normalize(&text)? } else { text }))
+}
 
+/// Returns the JSON text of each argument, or `None` for NULL.
+fn argument_texts(constructor: &JsonCtor, values: Vec<Value>, runtime: &Runtime<'_>) -> Result<Vec<Option<String>>> {
     runtime.activate();
-    let mut items = Vec::with_capacity(values.len());
-    for (at, (argument, value)) in constructor.args.iter().zip(values).enumerate() {
-        if value.is_null() || (kind == JsonCtorKind::Object && at.is_multiple_of(2)) {
-            items.push((argument.ty, value));
-        } else {
-            let (type_oid, value) = with_json_casts(argument.ty, value)?;
-            let mut text = String::new();
-            append_json(type_oid, &value, false, runtime, &mut text)?;
-            items.push((oid::JSON, Value::Text(text)));
+    let text_of = |(at, value): (usize, Value)| {
+        if value.is_null() {
+            return Ok(None);
+        }
+        let is_key = constructor.kind == JsonCtorKind::Object && at.is_multiple_of(2);
+        let type_oid = constructor.args[at].ty;
+        let (type_oid, value) = if is_key { (type_oid, value) } else { with_json_casts(type_oid, value)? };
+
+        let mut text = String::new();
+        append_json(type_oid, &value, is_key, runtime, &mut text).map(|()| Some(text))
+    };
+    values.into_iter().enumerate().map(text_of).collect()
+}
+
+fn array_text(elements: &[Option<String>], absent_on_null: bool) -> Result<String> {
+    let mut out = Output::default();
+    out.push("[")?;
+    for (at, element) in elements.iter().filter(|element| element.is_some() || !absent_on_null).enumerate() {
+        out.push(if at > 0 { ", " } else { "" })?;
+        out.push(element.as_deref().unwrap_or("null"))?;
+    }
+    out.push("]")?;
+    Ok(out.finish())
+}
+
+/// Makes an object of keys and values in turn. A field that ABSENT ON NULL leaves out still counts for UNIQUE KEYS.
+fn object_text(constructor: &JsonCtor, texts: &[Option<String>], is_jsonb: bool) -> Result<String> {
+    let JsonCtor { unique, absent_on_null, .. } = *constructor;
+    let mut fields = Vec::new();
+    let mut keys = HashSet::new();
+    for (at, [key, value]) in texts.as_chunks::<2>().0.iter().enumerate() {
+        let is_absent = absent_on_null && value.is_none();
+        match key {
+            None if is_jsonb => {
+                let message = format!("argument {}: key must not be null", 2 * at + 1);
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
+            None if is_absent && !unique => {}
+            None => return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key")),
+            Some(key) if unique && !keys.insert(key) => return Err(duplicate_key_error((!is_jsonb).then_some(key))),
+            Some(_) if is_absent => {}
+            Some(key) => fields.push((key.as_str(), value.as_deref().unwrap_or("null"))),
         }
     }
 
-    match (kind, &items[..]) {
-        (JsonCtorKind::Object, _) => rupg_func::json_ctor_object(&items, is_jsonb, absent_on_null, unique, runtime),
-        (JsonCtorKind::Scalar, [(type_oid, value)]) => rupg_func::json_ctor_scalar(*type_oid, value, is_jsonb, runtime),
-        _ => rupg_func::json_ctor_array(&items, is_jsonb, absent_on_null, runtime),
+    if is_jsonb && absent_on_null {
+        // In `jsonb`, a key whose last value is JSON's `null` is absent too.
+        let last_values: HashMap<_, _> = fields.iter().copied().collect();
+        fields.retain(|(key, _)| last_values[key].trim_ascii() != "null");
     }
+
+    let mut out = Output::default();
+    out.push("{")?;
+    for (at, (key, value)) in fields.into_iter().enumerate() {
+        [if at > 0 { ", " } else { "" }, key, " : ", value].into_iter().try_for_each(|part| out.push(part))?;
+    }
+    out.push("}")?;
+    Ok(out.finish())
+}
+
+fn duplicate_key_error(key: Option<&str>) -> Error {
+    let suffix = key.map(|key| format!(": {key}")).unwrap_or_default();
+    Error::new(SqlState::DUPLICATE_JSON_OBJECT_KEY_VALUE, format!("duplicate JSON object key value{suffix}"))
 }

@@ -3,8 +3,8 @@
 //! An evaluation keeps no state, so NULL input gives NULL whatever the row before gave.
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_func::{Call, PathVar, SqlJsonItem};
-use rupg_types::{JsonItem, JsonTree, Value, oid};
+use rupg_func::{PathVar, SqlJsonItem};
+use rupg_types::{Value, oid};
 
 use crate::{
     Runtime,
@@ -14,7 +14,10 @@ use crate::{
     },
     functions::json_rows,
     kernel,
-    parse::regex_locale,
+    native::json::{
+        Document, Kind, Output,
+        path::{SqlJsonPath, datetime_type},
+    },
     tree::{Expr, ExprKind, JsonBehavior, JsonExpr, JsonExprOp, JsonWrapper},
 };
 
@@ -34,23 +37,6 @@ impl Passing {
         }
         Ok(variables)
     }
-}
-
-/// Runs a path on a `jsonb` document. Returns whether it matches, and with `wants_items` also the items. A structural
-/// error of the path gives `None`, unless `raises` is set.
-pub(super) fn run_path(
-    [document, path]: [Value; 2],
-    variables: &[PathVar],
-    raises: bool,
-    wants_items: bool,
-    runtime: &Runtime<'_>,
-) -> Result<Option<(bool, Vec<SqlJsonItem>)>> {
-    runtime.activate();
-    let values = variables.iter().map(|variable| variable.value.clone());
-    let arguments = Vec::from_iter([document, path].into_iter().chain(values));
-    let arguments = regex_locale::expand_jsonpath_arguments(&arguments)?;
-    let call = Call { session: runtime, args: &[], ret: oid::JSONB, variadic: false, want: None };
-    rupg_func::sql_json_path(&call, &arguments[0], &arguments[1], variables, raises, wants_items)
 }
 
 /// Returns true for the errors with which input functions and domains refuse a value.
@@ -94,19 +80,19 @@ impl QueryFunction {
         let result = if path.is_null() {
             self.check_domains(Value::Null, scope.runtime())
         } else {
-            let variables = self.passing.variables(scope)?;
-            let is_test = self.call.op == JsonExprOp::Exists;
-            match run_path([document, path], &variables, self.on_error.is_none(), !is_test, scope.runtime())? {
-                None => Err(Error::new(SqlState::DATA_EXCEPTION, "the JSON path does not fit the document")),
-                Some((exists, _)) if is_test => self.convert_test(exists, scope.runtime()),
-                Some((_, items)) if items.is_empty() => {
+            let passing = &self.passing.variables(scope)?;
+            let runtime = scope.runtime();
+            runtime.activate();
+            let path = SqlJsonPath { path: &path, passing, is_silent: self.on_error.is_some(), session: runtime };
+
+            match self.run(&path, document.as_str().unwrap_or_default(), runtime)?.transpose() {
+                Some(result) => result,
+                None => {
                     let Some((behavior, value)) = self.call.on_empty.as_ref().zip(self.on_empty.as_ref()) else {
                         return Err(self.error(SqlState::NO_SQL_JSON_ITEM, "no SQL/JSON item found for specified path"));
                     };
                     return self.fall_back("ON EMPTY", behavior, value, scope);
                 }
-                Some((_, items)) if self.call.op == JsonExprOp::Value => self.convert_scalar(&items, scope.runtime()),
-                Some((_, items)) => self.convert_items(&items, scope.runtime()),
             }
         };
 
@@ -116,6 +102,30 @@ impl QueryFunction {
             }
             (result, _) => result,
         }
+    }
+
+    /// Runs the path, and converts its items. ON ERROR applies to the inner error, and ON EMPTY to `None`.
+    fn run<'a>(
+        &self,
+        path: &SqlJsonPath<'a>,
+        document: &'a str,
+        runtime: &Runtime<'_>,
+    ) -> Result<Result<Option<Value>>> {
+        let misfit = || Err(Error::new(SqlState::DATA_EXCEPTION, "the JSON path does not fit the document"));
+        if self.call.op == JsonExprOp::Exists {
+            return Ok(path
+                .exists(document)?
+                .map_or_else(misfit, |exists| self.convert_test(exists, runtime).map(Some)));
+        }
+
+        // Without a wrapper, a second item is an error, and further ones make no difference.
+        let is_wrapped = matches!(self.call.wrapper, JsonWrapper::Unconditional | JsonWrapper::Conditional);
+        Ok(match path.items(document, if is_wrapped { usize::MAX } else { 2 })? {
+            None => misfit(),
+            Some(items) if items.is_empty() => Ok(None),
+            Some(items) if self.call.op == JsonExprOp::Value => self.convert_scalar(&items, runtime).map(Some),
+            Some(items) => self.convert_items(&items, runtime).map(Some),
+        })
     }
 
     /// Builds an error about the path's result, which names the column of JSON_TABLE if there is one.
@@ -171,16 +181,7 @@ impl QueryFunction {
             SqlJsonItem::String(text) => text.clone(),
             SqlJsonItem::Numeric(_) => item.jsonb(),
             SqlJsonItem::Bool(value) => runtime.output(oid::BOOL, &Value::Bool(*value))?,
-            SqlJsonItem::Datetime(value, _) => {
-                let type_oid = match value {
-                    Value::Date(_) => oid::DATE,
-                    Value::Time(_) => oid::TIME,
-                    Value::TimeTz(..) => oid::TIMETZ,
-                    Value::Timestamp(_) => oid::TIMESTAMP,
-                    _ => oid::TIMESTAMPTZ,
-                };
-                runtime.output(type_oid, value)?
-            }
+            SqlJsonItem::Datetime(value, _) => runtime.output(datetime_type(value).oid, value)?,
         };
 
         if self.call.io_coercion { self.convert_text(&text, runtime) } else { Ok(Value::Text(text)) }
@@ -190,7 +191,13 @@ impl QueryFunction {
     fn convert_items(&self, items: &[SqlJsonItem], runtime: &Runtime<'_>) -> Result<Value> {
         let json = match (self.call.wrapper, items) {
             (JsonWrapper::Unconditional, _) | (JsonWrapper::Conditional, [_, _, ..]) => {
-                format!("[{}]", Vec::from_iter(items.iter().map(SqlJsonItem::jsonb)).join(", "))
+                let mut array = Output::default();
+                for (at, item) in items.iter().enumerate() {
+                    array.push(if at == 0 { "[" } else { ", " })?;
+                    array.push(&item.jsonb())?;
+                }
+                array.push("]")?;
+                array.finish()
             }
             (_, [only]) => only.jsonb(),
             _ => {
@@ -208,12 +215,13 @@ impl QueryFunction {
 
     /// Converts a `jsonb` value to the result type.
     fn convert_document(&self, json: &str, runtime: &Runtime<'_>) -> Result<Value> {
-        let tree = JsonTree::parse(json).map_err(rupg_func::type_error)?;
+        let document = Document::decoded(json)?;
+        let root = document.root();
         let result = &self.call.returning;
-        match tree.item(0) {
-            JsonItem::String(text) if self.call.omit_quotes => self.convert_text(text, runtime),
+        match root.kind() {
+            Kind::String if self.call.omit_quotes => self.convert_text(&root.string(), runtime),
             _ if self.call.omit_quotes => self.convert_text(json, runtime),
-            _ => json_rows::to_array_or_row(&tree, result.ty, result.typmod, runtime)
+            _ => json_rows::to_array_or_row(root, result.ty, result.typmod, runtime)
                 .unwrap_or_else(|| self.convert_text(json, runtime)),
         }
     }

@@ -4,7 +4,7 @@ use rupg_common::Result;
 use rupg_func::PathVar;
 use rupg_types::{Array, Value};
 
-use super::query::{Passing, run_path};
+use super::query::Passing;
 use crate::{
     eval::{
         LARGE_VALUE_BYTES,
@@ -12,6 +12,7 @@ use crate::{
         node::{CompiledExpr, EvalScope},
         record_of, value_bytes,
     },
+    native::json::path::SqlJsonPath,
     tree::{JsonTable, JsonTablePlan},
 };
 
@@ -64,9 +65,10 @@ impl RowCollector<'_> {
             }
         };
 
-        let operands = [parent.clone(), scan.path.clone()];
-        let (_, items) =
-            run_path(operands, &self.variables, scan.error_on_error, true, scope.runtime())?.unwrap_or_default();
+        let session = scope.runtime();
+        session.activate();
+        let path = SqlJsonPath { path: &scan.path, passing: &self.variables, is_silent: !scan.error_on_error, session };
+        let items = path.items(parent.as_str().unwrap_or_default(), usize::MAX)?.unwrap_or_default();
 
         for (number, item) in (1..).zip(items) {
             scope.runtime().host().interrupted()?;

@@ -2,7 +2,7 @@
 
 use rupg_common::Result;
 use rupg_func::Session;
-use rupg_types::{JsonItem, JsonTree, Value, oid};
+use rupg_types::{Value, oid};
 use spatial::{
     Error, Geometry,
     format::{
@@ -21,6 +21,7 @@ use super::{
 use crate::{
     extensions::{NativeFunction, int_argument, invalid_parameter_error},
     kernel::{self, below_domains},
+    native::json::{Document, Kind, Node},
 };
 
 /// What a NULL argument stands for.
@@ -167,16 +168,14 @@ fn property(base_type: u32, value: &Value, session: &dyn Session) -> Result<Prop
 
 /// Returns the members of a JSON object that are strings, numbers or Booleans. Other JSON values have none.
 fn scalar_members(json: &str) -> Result<Vec<(String, Property)>> {
-    let tree = JsonTree::parse(json).map_err(rupg_func::type_error)?;
-    let JsonItem::Object(members) = tree.item(0) else { return Ok(Vec::new()) };
-
-    let scalar = |node: usize| match tree.item(node) {
-        JsonItem::Bool(truth) => Some(Property::Bool(*truth)),
-        JsonItem::String(text) => Some(Property::Text(text.clone())),
-        JsonItem::Number => json_number(tree.text(node)),
+    let document = Document::decoded(json)?;
+    let scalar = |node: Node<'_>| match node.kind() {
+        Kind::Bool => Some(Property::Bool(node.text() == "true")),
+        Kind::String => Some(Property::Text(node.string().into_owned())),
+        Kind::Number => json_number(node.text()),
         _ => None,
     };
-    Ok(members.iter().filter_map(|(key, node)| Some((key.clone(), scalar(*node)?))).collect())
+    Ok(document.root().fields().filter_map(|(key, node)| Some((key.string().into_owned(), scalar(node)?))).collect())
 }
 
 /// Converts a number of `jsonb`, which has no exponent. A whole number, such as 2.0, is an integer if it has 64 bits.

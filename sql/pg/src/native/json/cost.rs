@@ -3,6 +3,7 @@
 use rupg_func::Call;
 use rupg_types::Value;
 
+use super::path::MAX_TOKENS;
 use crate::native::{Estimate, cost::size_of_arguments};
 
 /// A shorter text is charged for its worst case, and not read.
@@ -30,17 +31,29 @@ pub(super) fn parsing(_: &Call<'_>, arguments: &[Value]) -> Estimate {
     Estimate::of_bytes((tree_bytes(document) + size_of_arguments(arguments)) as f64)
 }
 
+/// The input and receive functions of `jsonpath`.
+pub(super) fn parsing_path(_: &Call<'_>, arguments: &[Value]) -> Estimate {
+    /// An item in a vector that doubles, with the vectors of its operands.
+    const TOKEN_BYTES: usize = 160;
+
+    let length = size_of_arguments(arguments);
+    Estimate::of_bytes((length.min(MAX_TOKENS) * TOKEN_BYTES + 3 * length) as f64)
+}
+
 /// A function that makes a document of its arguments.
-pub(super) fn building(_: &Call<'_>, arguments: &[Value]) -> Estimate {
+pub(crate) fn building_cost(arguments: &[Value]) -> Estimate {
     // The result's buffer doubles, and each value is printed into one of its own first.
     Estimate::of_bytes(3.0 * arguments.iter().map(printed_bytes).sum::<f64>())
 }
 
 /// Returns an upper bound for the length of a value's JSON form.
-pub(crate) fn printed_bytes(value: &Value) -> f64 {
+fn printed_bytes(value: &Value) -> f64 {
     let escaped = |text: &str| {
-        let escapes =
-            if text.len() < MIN_COUNTED_BYTES { text.len() } else { text.bytes().filter(|byte| *byte < b' ').count() };
+        let escapes = if text.len() < MIN_COUNTED_BYTES {
+            text.len()
+        } else {
+            text.bytes().filter(|byte| matches!(byte, 0..b' ')).count()
+        };
         (text.len() + text.len() / 2 + escapes * ESCAPE_BYTES) as f64
     };
     // A bound of a range is quoted, which doubles its quotes and backslashes.

@@ -1,0 +1,39 @@
+-- The text of a path.
+SELECT t::jsonpath FROM unnest(ARRAY[
+    'STRICT $.a[1, 2 to last] ? (@ > 0x10 && !exists (@.**{1 to last}))',
+    '- -1 + 1_000 * $"x y" /* a comment */ % .5e1',
+    '$.\u0061\x62 ? ((@ like_regex "a" flag "qi") is unknown || @ starts with "\ud83d\ude00")',
+    '$.type.Type().decimal(4, -2).time(3)'
+]) t;
+SELECT t, (pg_input_error_info(t, 'jsonpath')).message FROM unnest(ARRAY[
+    '', '@', '$ ? (last > 0)', '1a', '1e+', '$ > 1 > 2', '($ > 1) + 2', '"\u12"', '"a', '$.lower()', '$ like_regex "("'
+]) t;
+
+-- The lax mode wraps and unwraps, and the strict mode fails.
+CREATE FUNCTION try(d jsonb, p jsonpath) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN jsonb_path_query_array(d, p, '{"x": {"y": 2}}');
+EXCEPTION WHEN OTHERS THEN
+    RETURN SQLSTATE || ': ' || SQLERRM;
+END $$;
+SELECT p, try('{"a": [{"b": 1}, {"b": [2, "3"]}, 4], "t": "2020-01-02 03:04:05"}', p::jsonpath) FROM unnest(ARRAY[
+    '$.a.b', 'strict $.a.b', 'strict $.a[*].b', 'strict $.**.b', '$.a[last, 0 to 1][0].size()', 'strict $.a[3]',
+    '$.a.b ? (@ > 1)', '$.a.b > 1', 'strict $.a[1].b[*] > 1', '-$.a.b', '$.a[2] / $x.y', '$.a[2] % 0', '$.a + 1',
+    '$.a.b.integer()', '$.a[1].b.decimal(2, 1).string()', '$.a[0 to 1].keyvalue().id', '$x.keyvalue()', '$z',
+    '$.t.date()', '$.t.datetime().type()', '$.t.timestamp_tz()', '$.t.datetime() > "2020-01-02".date()',
+    '$.t like_regex "^\\d+-"'
+]) p;
+SELECT '[1, "a"]'::jsonb @? 'strict $[*].abs()', '[1, "a"]'::jsonb @? '$[*].abs()', '1'::jsonb @@ '$';
+
+-- A long path can be stored, although its text gets a pair of parentheses for each operator.
+CREATE TABLE paths AS SELECT ('$ ? (' || string_agg('@ == ' || i, ' || ') || ')')::jsonpath AS p FROM generate_series(1, 2000) i;
+SELECT jsonb_path_query('[0, 2000, 2001]', p) FROM paths;
+
+-- Paths that would overflow the stack, or never end.
+\set VERBOSITY sqlstate
+SELECT ('1' || repeat('+1', 90000))::jsonpath IS NULL;
+SELECT ('{1' || repeat('+1', 90000) || '}')::jsonpath[] IS NULL;
+SELECT jsonb_path_exists('1', ('$' || repeat('[0]', 50000))::jsonpath);
+SELECT ('$ ? (@ like_regex "' || repeat('(', 100000) || 'a' || repeat(')', 100000) || '")')::jsonpath IS NULL;
+SET statement_timeout = 100;
+SELECT jsonb_path_exists((repeat('[', 100) || 1 || repeat(']', 100))::jsonb, 'strict $.**.**.**.**.**.**.** ? (@ == 2)');
