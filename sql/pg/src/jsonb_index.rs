@@ -1,20 +1,24 @@
 //! Finds the members of the arrays and objects in a `jsonb` value's normalised text: `{"a": 1, "b": [2, 3]}`.
 //!
 //! A search scans the container up to the member. If a large value is searched again and again, the positions of each
-//! searched container's members are stored instead.
+//! searched container's members are stored instead. So is the whole parse, for containment and paths.
 
 use std::{
     collections::BTreeMap,
     ops::Range,
     sync::{
-        Mutex, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU32, Ordering},
     },
 };
 
+use rupg_common::Result;
 use rupg_types::Value;
 
-use crate::interrupt;
+use crate::{
+    interrupt,
+    native::json::{Document, Span},
+};
 
 /// A container with a shorter text is always scanned.
 const MIN_INDEXED_BYTES: usize = 256;
@@ -38,6 +42,8 @@ pub struct JsonbIndex {
     scan_count: AtomicU32,
     /// The members of each container, by the address of its text. Those of an object are sorted by key.
     containers: Mutex<BTreeMap<usize, Vec<Member>>>,
+    /// The parse of each whole value, by the address of its text.
+    documents: Mutex<BTreeMap<usize, Arc<Vec<Span>>>>,
 }
 
 impl JsonbIndex {
@@ -63,7 +69,7 @@ pub(crate) struct JsonbText<'a> {
     pub index: Option<&'a JsonbIndex>,
 }
 
-impl JsonbText<'_> {
+impl<'a> JsonbText<'a> {
     pub fn is_array(self) -> bool {
         self.text.starts_with('[')
     }
@@ -109,14 +115,41 @@ impl JsonbText<'_> {
         }
     }
 
-    /// Lends the members of a container to `search`. Returns `None` if the container is to be scanned instead.
-    fn with_indexed_members<T>(self, search: impl FnOnce(&[Member]) -> T) -> Option<T> {
+    /// Counts a search. Returns the index, if the text is large and there have been enough searches to pay for it.
+    fn index_in_use(self) -> Option<&'a JsonbIndex> {
         let index = self.index.filter(|_| self.text.len() >= MIN_INDEXED_BYTES)?;
         if index.scan_count.load(Ordering::Relaxed) < SCANS_BEFORE_INDEXING {
             index.scan_count.fetch_add(1, Ordering::Relaxed);
             return None;
         }
+        Some(index)
+    }
 
+    /// Returns the stored parse of a whole value, or `None` if that is not worth storing.
+    pub fn stored_parse(self) -> Result<Option<Arc<Vec<Span>>>> {
+        let Some(index) = self.index_in_use() else { return Ok(None) };
+        let address = self.text.as_ptr().addr();
+        let documents = || index.documents.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(spans) = documents().get(&address) {
+            return Ok(Some(Arc::clone(spans)));
+        }
+
+        let spans = Arc::new(Document::parse(self.text)?.into_spans());
+        documents().insert(address, Arc::clone(&spans));
+        Ok(Some(spans))
+    }
+
+    /// Parses a whole value, unless that has been stored, and lends the document to `read`.
+    pub fn with_document<T>(self, read: impl FnOnce(Document<'_>) -> Result<T>) -> Result<T> {
+        match self.stored_parse()? {
+            Some(spans) => read(Document::reopen(self.text, &spans)),
+            None => read(Document::parse(self.text)?),
+        }
+    }
+
+    /// Lends the members of a container to `search`. Returns `None` if the container is to be scanned instead.
+    fn with_indexed_members<T>(self, search: impl FnOnce(&[Member]) -> T) -> Option<T> {
+        let index = self.index_in_use()?;
         let address = self.text.as_ptr().addr();
         let containers = || index.containers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(members) = containers().get(&address) {

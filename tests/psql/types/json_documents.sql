@@ -23,6 +23,24 @@ CREATE TABLE wide AS
 SELECT jsonb_object_agg('k' || i, i) AS o, jsonb_agg(i) AS a, array_agg('k' || i) AS keys FROM generate_series(1, 5000) i;
 SELECT o @> o, o @> (o || '{"k5000": 0}'), a @> (a - 0), a <@ (a - 0), o ?& keys, o - keys, o || o = o FROM wide;
 
+-- One value that is searched many times, and then changes.
+DO $$
+DECLARE
+    o jsonb := (SELECT wide.o FROM wide);
+    hits int := 0;
+BEGIN
+    FOR i IN 1..100 LOOP
+        IF i = 50 THEN
+            o := o - 'k60' || '{"k70": 71}';
+        END IF;
+        hits := hits + (o @> jsonb_build_object('k' || i, i))::int;
+        FOR j IN 1..10 LOOP
+            hits := hits + (o @? '$.k60')::int + (JSON_VALUE(o, '$.k70' RETURNING int) = 70)::int;
+        END LOOP;
+    END LOOP;
+    RAISE NOTICE '%', hits;
+END $$;
+
 -- Deep documents.
 CREATE TABLE deep AS SELECT (repeat('[', 3000) || 1 || repeat(']', 3000))::jsonb AS d, array_fill('0'::text, '{3000}') AS path;
 SELECT d #> path, jsonb_set(d, path, '2') #> path, d @> d, d < jsonb_set(d, path, '2'), jsonb_path_query(d, 'strict $.**{last}') FROM deep;

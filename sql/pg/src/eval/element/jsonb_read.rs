@@ -97,9 +97,9 @@ fn split_chain(mut expr: &Expr) -> (&Expr, Vec<(Step, &Expr)>) {
 }
 
 impl Compiler<'_> {
-    /// Compiles a call that reads a part of a `jsonb` value. Returns `None` for any other call.
+    /// Compiles a call that reads a part of a `jsonb` value, or searches one. Returns `None` for any other call.
     pub(in crate::eval) fn jsonb_read_call(self, call: &Func) -> Result<Option<CompiledExpr>> {
-        let Some((step, output)) = classify(call) else { return Ok(None) };
+        let Some((step, output)) = classify(call) else { return self.jsonb_search_call(call) };
         let (container, mut steps) = split_chain(&call.args[0]);
         let mut keys = call.args.get(1);
         if let Some(step) = step

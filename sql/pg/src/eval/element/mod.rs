@@ -5,6 +5,7 @@
 //! [`JsonbIndex`] for it, and clears that when the value changes ([`Registers`]).
 
 mod jsonb_read;
+mod jsonb_search;
 mod registers;
 
 use std::sync::Arc;

@@ -80,7 +80,7 @@ pub(crate) fn needs_escapes(text: &str) -> bool {
 }
 
 /// The fast path of `jsonb @> jsonb` for two objects. Returns `None` if the general implementation must handle the case.
-pub(super) fn contains(document: &str, pattern: &str) -> Option<bool> {
+pub(crate) fn contains(document: &str, pattern: &str) -> Option<bool> {
     /// The document is scanned for each field of the pattern.
     const MAX_FIELDS: usize = 8;
 

@@ -10,9 +10,11 @@ use crate::{
     Runtime,
     eval::{
         compiler::Compiler,
+        element::PlaceExpr,
         node::{CompiledExpr, EvalScope},
     },
     functions::json_rows,
+    jsonb_index::JsonbText,
     kernel,
     native::json::{
         Document, Kind, Output,
@@ -47,7 +49,7 @@ fn is_conversion_error(error: &Error) -> bool {
 /// A compiled call of a query function.
 struct QueryFunction {
     call: JsonExpr,
-    document: CompiledExpr,
+    document: PlaceExpr,
     path: CompiledExpr,
     passing: Passing,
     /// The value of ON EMPTY; `None` for ERROR.
@@ -63,7 +65,7 @@ impl Compiler<'_> {
         };
         let function = QueryFunction {
             call: call.clone(),
-            document: self.compile(&call.formatted)?,
+            document: self.place(&call.formatted)?,
             path: self.compile(&call.path)?,
             passing: Passing::new(self, &call.passing)?,
             on_empty: fallback(call.on_empty.as_ref())?,
@@ -75,8 +77,8 @@ impl Compiler<'_> {
 
 impl QueryFunction {
     fn evaluate(&self, scope: &mut EvalScope<'_>) -> Result<Value> {
-        let document = self.document.value(scope)?;
-        let path = if document.is_null() { Value::Null } else { self.path.value(scope)? };
+        let document = self.document.evaluate(scope)?;
+        let path = if document.read(scope)?.value.is_null() { Value::Null } else { self.path.value(scope)? };
         let result = if path.is_null() {
             self.check_domains(Value::Null, scope.runtime())
         } else {
@@ -85,7 +87,10 @@ impl QueryFunction {
             runtime.activate();
             let path = SqlJsonPath { path: &path, passing, is_silent: self.on_error.is_some(), session: runtime };
 
-            match self.run(&path, document.as_str().unwrap_or_default(), runtime)?.transpose() {
+            let document = document.read(scope)?;
+            let document = JsonbText { text: document.value.as_str().unwrap_or_default(), index: document.index };
+
+            match self.run(&path, document, runtime)?.transpose() {
                 Some(result) => result,
                 None => {
                     let Some((behavior, value)) = self.call.on_empty.as_ref().zip(self.on_empty.as_ref()) else {
@@ -105,10 +110,10 @@ impl QueryFunction {
     }
 
     /// Runs the path, and converts its items. ON ERROR applies to the inner error, and ON EMPTY to `None`.
-    fn run<'a>(
+    fn run(
         &self,
-        path: &SqlJsonPath<'a>,
-        document: &'a str,
+        path: &SqlJsonPath<'_>,
+        document: JsonbText<'_>,
         runtime: &Runtime<'_>,
     ) -> Result<Result<Option<Value>>> {
         let misfit = || Err(Error::new(SqlState::DATA_EXCEPTION, "the JSON path does not fit the document"));

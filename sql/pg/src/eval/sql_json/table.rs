@@ -12,6 +12,7 @@ use crate::{
         node::{CompiledExpr, EvalScope},
         record_of, value_bytes,
     },
+    jsonb_index::JsonbText,
     native::json::path::SqlJsonPath,
     tree::{JsonTable, JsonTablePlan},
 };
@@ -68,7 +69,8 @@ impl RowCollector<'_> {
         let session = scope.runtime();
         session.activate();
         let path = SqlJsonPath { path: &scan.path, passing: &self.variables, is_silent: !scan.error_on_error, session };
-        let items = path.items(parent.as_str().unwrap_or_default(), usize::MAX)?.unwrap_or_default();
+        let target = JsonbText { text: parent.as_str().unwrap_or_default(), index: None };
+        let items = path.items(target, usize::MAX)?.unwrap_or_default();
 
         for (number, item) in (1..).zip(items) {
             scope.runtime().host().interrupted()?;

@@ -1,11 +1,12 @@
 //! Collation keys of whole values: texts, `jsonb`, and the arrays and rows that contain them.
 
 use rupg_common::Result;
-use rupg_types::{JsonItem, JsonTree, Record, Value, oid};
+use rupg_types::{Record, Value, oid};
 
 use crate::{
     collation::{Collator, KEY_FUNCTION},
     interrupt,
+    native::json::unescape,
     node::Expr,
 };
 
@@ -83,8 +84,9 @@ impl Collator {
             TextComparison::Padded => self.sort_key(text.trim_end_matches(' ')),
             TextComparison::Caseless => self.sort_key(&fold_case(text)),
             TextComparison::Jsonb => {
-                let prefixed =
-                    |literal: &str| with_hex_key(&self.sort_key(&unescape_json_string(literal))?, &literal[1..]);
+                let prefixed = |literal: &str| {
+                    with_hex_key(&self.sort_key(&unescape(&literal[1..literal.len() - 1]))?, &literal[1..])
+                };
                 return map_json_strings(text, |literal| Ok(format!("\"{}", prefixed(literal)?)));
             }
         };
@@ -173,14 +175,6 @@ fn map_json_strings(json: &str, change: impl Fn(&str) -> Result<String>) -> Resu
     Ok(changed + rest)
 }
 
-/// Returns the text that a string literal of JSON stands for.
-fn unescape_json_string(literal: &str) -> String {
-    match JsonTree::parse(literal).as_ref().map(|tree| tree.item(0)) {
-        Ok(JsonItem::String(text)) => text.clone(),
-        _ => literal.to_owned(),
-    }
-}
-
 /// Returns the base type of a type, or of its elements if it is an array.
 pub(crate) fn scalar_type(type_oid: u32) -> u32 {
     let base = crate::catalog::types::base_type(type_oid);
@@ -221,7 +215,7 @@ mod tests {
         let collator = Collator::of_stored("icu:deterministic:en").unwrap();
         let document = Value::text(r#"{"": ["a b", "\\", "\"ä\" ", 1], "k": null}"#);
         let prefixed = collator.add_key_prefixes(&document, TextComparison::Jsonb).unwrap();
-        assert!(prefixed != document && JsonTree::parse(prefixed.as_str().unwrap()).is_ok());
+        assert!(prefixed != document && crate::native::json::check_syntax(prefixed.as_str().unwrap()).is_ok());
         assert_eq!(collator.strip_key_prefixes(&prefixed, TextComparison::Jsonb).unwrap(), document);
     }
 }

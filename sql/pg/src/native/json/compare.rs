@@ -3,7 +3,7 @@
 use std::{cmp::Ordering, collections::HashSet};
 
 use rupg_common::Result;
-use rupg_func::Call;
+use rupg_func::Session;
 use rupg_types::Value;
 
 use super::{
@@ -12,7 +12,9 @@ use super::{
     text_argument,
 };
 use crate::{
+    eval::fast_path,
     interrupt,
+    jsonb_index::JsonbText,
     stack::{MAX_PARSE_DEPTH, too_deep},
 };
 
@@ -84,10 +86,18 @@ fn scalar_key(scalar: Node<'_>) -> &str {
     }
 }
 
-/// `@>` if `WHOLE` is 0, and `<@` if it is 1.
-pub(super) fn containment<const WHOLE: usize>(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let whole = Document::parse(text_argument(arguments, WHOLE)?)?;
-    let part = Document::parse(text_argument(arguments, 1 - WHOLE)?)?;
+/// `@>`, and `<@` with its operands swapped.
+pub(super) fn containment(whole: JsonbText<'_>, others: &[Value], _: &dyn Session) -> Result<Value> {
+    let part = text_argument(others, 0)?;
+    let spans = whole.stored_parse()?;
+    let whole = match &spans {
+        Some(spans) => Document::reopen(whole.text, spans),
+        None if let Some(is_contained) = fast_path::jsonb::contains(whole.text, part) => {
+            return Ok(Value::Bool(is_contained));
+        }
+        None => Document::parse(whole.text)?,
+    };
+    let part = Document::parse(part)?;
 
     let is_contained = if whole.root().kind() == Kind::Array && !part.root().is_container() {
         find_container(whole.root(), part.root(), 0, 0)?.is_some()

@@ -26,7 +26,7 @@ pub(crate) enum Kind {
 
 /// Where a value or a key is in its document.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Span {
+pub(crate) struct Span {
     start: u32,
     end: u32,
     /// Indexes into [`Document::spans`]. The children of an object are its keys and values in turn.
@@ -43,7 +43,7 @@ impl Span {
 pub(crate) struct Document<'a> {
     text: Cow<'a, str>,
     /// Each container comes after its children. The last one is the root.
-    spans: Vec<Span>,
+    spans: Cow<'a, [Span]>,
 }
 
 impl<'a> Document<'a> {
@@ -91,7 +91,17 @@ impl<'a> Document<'a> {
         })?;
 
         spans.append(&mut pending);
-        Ok(Document { text, spans })
+        Ok(Document { text, spans: Cow::Owned(spans) })
+    }
+
+    /// Returns what parsing has found, for [`Self::reopen`].
+    pub fn into_spans(self) -> Vec<Span> {
+        self.spans.into_owned()
+    }
+
+    /// Returns the document of a text that has been parsed before.
+    pub fn reopen(text: &'a str, spans: &'a [Span]) -> Self {
+        Document { text: Cow::Borrowed(text), spans: Cow::Borrowed(spans) }
     }
 
     pub fn root(&self) -> Node<'_> {
@@ -115,8 +125,9 @@ impl<'a> Document<'a> {
 
             let children = sorted_children(self.node(span))?;
             are_unique &= children.len() == span.child_count as usize;
-            self.spans[span.children()][..children.len()].copy_from_slice(&children);
-            self.spans[at].child_count = children.len() as u32;
+            let spans = self.spans.to_mut();
+            spans[span.children()][..children.len()].copy_from_slice(&children);
+            spans[at].child_count = children.len() as u32;
         }
         Ok(are_unique)
     }

@@ -26,12 +26,13 @@ mod read;
 mod scanner;
 
 use rupg_common::{Error, Result, SqlState};
+use rupg_func::{Call, Session};
 use rupg_types::Value;
 
 use self::compare::order;
 pub(crate) use self::{
     cost::building_cost,
-    document::{Document, Event, Kind, Node, unescape},
+    document::{Document, Event, Kind, Node, Span, unescape},
     edit::assign,
     input::{BINARY_VERSION, check_syntax, has_unique_keys, receive},
     memory::{Output, push},
@@ -39,6 +40,7 @@ pub(crate) use self::{
     read::{find_path, has_keys},
 };
 use super::{Cost, Entry};
+use crate::jsonb_index::JsonbText;
 
 const BUILDING: Cost = Cost::Estimated(|_, arguments| building_cost(arguments));
 
@@ -104,8 +106,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     Entry::own("jsonb_le", |_, pair| Ok(Value::Bool(order(pair)?.is_le()))),
     Entry::own("jsonb_gt", |_, pair| Ok(Value::Bool(order(pair)?.is_gt()))),
     Entry::own("jsonb_ge", |_, pair| Ok(Value::Bool(order(pair)?.is_ge()))),
-    Entry::own("jsonb_contains", compare::containment::<0>),
-    Entry::own("jsonb_contained", compare::containment::<1>),
+    Entry::own("jsonb_contains", |call, arguments| search(compare::containment, call, arguments)),
+    Entry::own("jsonb_contained", |call, pair| compare::containment(unindexed(pair, 1)?, pair, call.session)),
     Entry::own("jsonb_concat", edit::concatenate),
     Entry::own("jsonb_delete jsonb_delete_array", edit::delete_keys),
     Entry::own("jsonb_delete_idx", edit::delete_element),
@@ -113,17 +115,42 @@ pub(super) const ENTRIES: &[Entry] = &[
     Entry::own("jsonb_insert", edit::jsonb_insert),
     Entry::own("jsonb_set", edit::jsonb_set),
     Entry::own("jsonb_set_lax", edit::jsonb_set_lax),
-    Entry::own("jsonb_path_exists jsonb_path_exists_opr", path::exists::<false>),
-    Entry::own("jsonb_path_exists_tz", path::exists::<true>),
-    Entry::own("jsonb_path_match jsonb_path_match_opr", path::matches::<false>),
-    Entry::own("jsonb_path_match_tz", path::matches::<true>),
+    Entry::own("jsonb_path_exists jsonb_path_exists_opr", |call, arguments| search(path::exists::<false>, call, arguments)),
+    Entry::own("jsonb_path_exists_tz", |call, arguments| search(path::exists::<true>, call, arguments)),
+    Entry::own("jsonb_path_match jsonb_path_match_opr", |call, arguments| search(path::matches::<false>, call, arguments)),
+    Entry::own("jsonb_path_match_tz", |call, arguments| search(path::matches::<true>, call, arguments)),
     Entry::own_set("jsonb_path_query", path::query::<false>),
     Entry::own_set("jsonb_path_query_tz", path::query::<true>),
-    Entry::own("jsonb_path_query_array", path::query_array::<false>),
-    Entry::own("jsonb_path_query_array_tz", path::query_array::<true>),
-    Entry::own("jsonb_path_query_first", path::query_first::<false>),
-    Entry::own("jsonb_path_query_first_tz", path::query_first::<true>),
+    Entry::own("jsonb_path_query_array", |call, arguments| search(path::query_array::<false>, call, arguments)),
+    Entry::own("jsonb_path_query_array_tz", |call, arguments| search(path::query_array::<true>, call, arguments)),
+    Entry::own("jsonb_path_query_first", |call, arguments| search(path::query_first::<false>, call, arguments)),
+    Entry::own("jsonb_path_query_first_tz", |call, arguments| search(path::query_first::<true>, call, arguments)),
 ];
+
+/// The body of a function that searches a `jsonb` value. It gets that with its index, and the other arguments.
+pub(crate) type Search = fn(JsonbText<'_>, &[Value], &dyn Session) -> Result<Value>;
+
+/// Returns the body of the function with this symbol if it is a [`Search`], and the position of the searched argument.
+pub(crate) fn search_of(symbol: &str) -> Option<(Search, usize)> {
+    let search: Search = match symbol {
+        "jsonb_contains" | "jsonb_contained" => compare::containment,
+        "jsonb_path_exists" | "jsonb_path_exists_opr" => path::exists::<false>,
+        "jsonb_path_match" | "jsonb_path_match_opr" => path::matches::<false>,
+        "jsonb_path_query_array" => path::query_array::<false>,
+        "jsonb_path_query_first" => path::query_first::<false>,
+        _ => return None,
+    };
+    Some((search, usize::from(symbol == "jsonb_contained")))
+}
+
+/// Runs a [`Search`] on the first argument.
+fn search(body: Search, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    body(unindexed(arguments, 0)?, &arguments[1..], call.session)
+}
+
+fn unindexed(arguments: &[Value], at: usize) -> Result<JsonbText<'_>> {
+    Ok(JsonbText { text: text_argument(arguments, at)?, index: None })
+}
 
 fn text_argument(arguments: &[Value], at: usize) -> Result<&str> {
     arguments.get(at).and_then(Value::as_str).ok_or_else(|| Error::internal("an argument is no text"))

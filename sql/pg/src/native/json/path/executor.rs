@@ -14,7 +14,10 @@ use crate::{
     StackGuard, interrupt,
     native::{
         self,
-        json::{document::Kind, memory, normalize},
+        json::{
+            document::{Document, Kind},
+            memory, normalize,
+        },
     },
 };
 
@@ -130,18 +133,18 @@ pub(super) struct Executor<'a> {
 
 impl<'a> Executor<'a> {
     pub fn new(
-        target: &'a str,
+        target: Document<'a>,
         path: &'a JsonPath,
         variables: Variables<'a>,
         uses_time_zone: bool,
         session: &'a dyn Session,
-    ) -> Result<Self> {
+    ) -> Self {
         let variable_sources = match &variables {
             Variables::Fields(_) => 1,
             Variables::Passing(arguments) => arguments.len() as i64,
         };
         let next_source = Cell::new(1 + variable_sources);
-        Ok(Executor { session, path, root: Item::parse(target, 0)?, variables, uses_time_zone, next_source })
+        Executor { session, path, root: Item::root(target, 0), variables, uses_time_zone, next_source }
     }
 
     pub fn is_lax(&self) -> bool {
@@ -156,6 +159,13 @@ impl<'a> Executor<'a> {
             Err(Stop::Failed) => Ok(false),
             Err(Stop::Error(error)) => Err(error),
         }
+    }
+
+    /// Returns whether the path has an item, or `None` if it fails silently.
+    pub fn finds_item(&self, is_silent: bool) -> Result<Option<bool>> {
+        let mut sink = Sink::existence(self.is_lax());
+        let fits = self.execute(is_silent, &mut sink)?;
+        Ok(fits.then_some(sink.count > 0))
     }
 
     /// Runs `steps` on `item`.

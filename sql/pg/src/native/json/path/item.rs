@@ -91,11 +91,14 @@ pub(super) enum Scalar<'i> {
 }
 
 impl<'a> Item<'a> {
-    /// Returns the root of the `jsonb` value `text`. `number` is that of its [`Source`].
-    pub fn parse(text: impl Into<Cow<'a, str>>, number: i64) -> Result<Self> {
-        let document = Document::parse(text)?;
+    /// Returns the root of a `jsonb` value. `number` is that of its [`Source`].
+    pub fn root(document: Document<'a>, number: i64) -> Self {
         let root = document.root().span;
-        Ok(Item::Part(Rc::new(Source { document, number, object_offsets: OnceCell::new() }), root))
+        Item::Part(Rc::new(Source { document, number, object_offsets: OnceCell::new() }), root)
+    }
+
+    pub fn parse(text: impl Into<Cow<'a, str>>, number: i64) -> Result<Self> {
+        Ok(Item::root(Document::parse(text)?, number))
     }
 
     pub fn computed(value: SqlJsonItem) -> Self {

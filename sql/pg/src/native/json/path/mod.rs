@@ -29,8 +29,14 @@ use self::{
     executor::{Executor, Sink, Variables},
     item::{Item, Scalar},
 };
-use super::{document::Kind, invalid_error, memory::Output, read::ROW_BYTES, text_argument};
-use crate::{interrupt, native::patterns::like_regex};
+use super::{
+    document::{Document, Kind},
+    invalid_error,
+    memory::Output,
+    read::ROW_BYTES,
+    text_argument,
+};
+use crate::{interrupt, jsonb_index::JsonbText, native::patterns::like_regex};
 
 /// The item methods of PostgreSQL 18.
 const METHODS: [PathOp; 19] = {
@@ -122,8 +128,9 @@ struct PathCall<'a> {
 }
 
 impl<'a> PathCall<'a> {
-    fn new(call: &Call<'a>, arguments: &'a [Value], uses_time_zone: bool) -> Result<Self> {
-        let variables = match arguments.get(2).and_then(Value::as_str) {
+    /// `others` are the arguments after the target.
+    fn new(target: Document<'a>, others: &'a [Value], uses_time_zone: bool, session: &'a dyn Session) -> Result<Self> {
+        let variables = match others.get(1).and_then(Value::as_str) {
             Some(text) => {
                 let fields = Item::parse(text, 1)?;
                 if fields.container(Kind::Object).is_none() {
@@ -135,9 +142,8 @@ impl<'a> PathCall<'a> {
             None => Variables::Passing(Vec::new()),
         };
 
-        let target = text_argument(arguments, 0)?;
-        let executor = Executor::new(target, path_of(arguments.get(1))?, variables, uses_time_zone, call.session)?;
-        Ok(PathCall { executor, is_silent: arguments.get(3) != Some(&Value::Bool(false)) })
+        let executor = Executor::new(target, path_of(others.first())?, variables, uses_time_zone, session);
+        Ok(PathCall { executor, is_silent: others.get(2) != Some(&Value::Bool(false)) })
     }
 
     /// Returns the first `max_kept` items, also of a path that fails silently after them.
@@ -149,48 +155,71 @@ impl<'a> PathCall<'a> {
 }
 
 /// `jsonb_path_exists` and `@?`. Here and below, `USES_TIME_ZONE` selects the form whose name ends in `_tz`.
-pub(super) fn exists<const USES_TIME_ZONE: bool>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let PathCall { executor, is_silent } = PathCall::new(call, arguments, USES_TIME_ZONE)?;
-    let mut sink = Sink::existence(executor.is_lax());
-    let fits = executor.execute(is_silent, &mut sink)?;
-    Ok(if fits { Value::Bool(sink.count > 0) } else { Value::Null })
+pub(super) fn exists<const USES_TIME_ZONE: bool>(
+    target: JsonbText<'_>,
+    others: &[Value],
+    session: &dyn Session,
+) -> Result<Value> {
+    target.with_document(|target| {
+        let PathCall { executor, is_silent } = PathCall::new(target, others, USES_TIME_ZONE, session)?;
+        Ok(executor.finds_item(is_silent)?.map_or(Value::Null, Value::Bool))
+    })
 }
 
 /// `jsonb_path_match` and `@@`.
-pub(super) fn matches<const USES_TIME_ZONE: bool>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let call = PathCall::new(call, arguments, USES_TIME_ZONE)?;
-    let items = call.items(2)?;
-    let only = if let [only] = &items[..] { Some(only.scalar()?) } else { None };
-    match only {
-        Some(Scalar::Bool(truth)) => Ok(Value::Bool(truth)),
-        Some(Scalar::Null) => Ok(Value::Null),
-        _ if call.is_silent => Ok(Value::Null),
-        _ => Err(Error::new(SqlState::SINGLETON_SQL_JSON_ITEM_REQUIRED, "single boolean result is expected")),
-    }
+pub(super) fn matches<const USES_TIME_ZONE: bool>(
+    target: JsonbText<'_>,
+    others: &[Value],
+    session: &dyn Session,
+) -> Result<Value> {
+    target.with_document(|target| {
+        let call = PathCall::new(target, others, USES_TIME_ZONE, session)?;
+        let items = call.items(2)?;
+        let only = if let [only] = &items[..] { Some(only.scalar()?) } else { None };
+        match only {
+            Some(Scalar::Bool(truth)) => Ok(Value::Bool(truth)),
+            Some(Scalar::Null) => Ok(Value::Null),
+            _ if call.is_silent => Ok(Value::Null),
+            _ => Err(Error::new(SqlState::SINGLETON_SQL_JSON_ITEM_REQUIRED, "single boolean result is expected")),
+        }
+    })
 }
 
 pub(super) fn query<const USES_TIME_ZONE: bool>(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
-    let items = PathCall::new(call, arguments, USES_TIME_ZONE)?.items(usize::MAX)?;
+    let target = Document::parse(text_argument(arguments, 0)?)?;
+    let items = PathCall::new(target, &arguments[1..], USES_TIME_ZONE, call.session)?.items(usize::MAX)?;
     interrupt::allocate(items.len() * ROW_BYTES)?;
     items.into_iter().map(|item| interrupt::step(1).and_then(|()| Ok(vec![item.to_jsonb()?]))).collect()
 }
 
-pub(super) fn query_array<const USES_TIME_ZONE: bool>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let items = PathCall::new(call, arguments, USES_TIME_ZONE)?.items(usize::MAX)?;
+pub(super) fn query_array<const USES_TIME_ZONE: bool>(
+    target: JsonbText<'_>,
+    others: &[Value],
+    session: &dyn Session,
+) -> Result<Value> {
+    target.with_document(|target| {
+        let items = PathCall::new(target, others, USES_TIME_ZONE, session)?.items(usize::MAX)?;
 
-    let mut out = Output::default();
-    out.push("[")?;
-    for (at, item) in items.iter().enumerate() {
-        out.push(if at > 0 { ", " } else { "" })?;
-        item.write(&mut out)?;
-    }
-    out.push("]")?;
-    Ok(Value::Text(out.finish()))
+        let mut out = Output::default();
+        out.push("[")?;
+        for (at, item) in items.iter().enumerate() {
+            out.push(if at > 0 { ", " } else { "" })?;
+            item.write(&mut out)?;
+        }
+        out.push("]")?;
+        Ok(Value::Text(out.finish()))
+    })
 }
 
-pub(super) fn query_first<const USES_TIME_ZONE: bool>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let items = PathCall::new(call, arguments, USES_TIME_ZONE)?.items(1)?;
-    items.first().map_or(Ok(Value::Null), Item::to_jsonb)
+pub(super) fn query_first<const USES_TIME_ZONE: bool>(
+    target: JsonbText<'_>,
+    others: &[Value],
+    session: &dyn Session,
+) -> Result<Value> {
+    target.with_document(|target| {
+        let items = PathCall::new(target, others, USES_TIME_ZONE, session)?.items(1)?;
+        items.first().map_or(Ok(Value::Null), Item::to_jsonb)
+    })
 }
 
 /// A path with its arguments, as JSON_EXISTS, JSON_VALUE, JSON_QUERY and JSON_TABLE run it.
@@ -202,27 +231,26 @@ pub(crate) struct SqlJsonPath<'a> {
     pub session: &'a dyn Session,
 }
 
-impl<'a> SqlJsonPath<'a> {
-    fn executor(&self, target: &'a str) -> Result<Executor<'a>> {
+impl SqlJsonPath<'_> {
+    fn executor<'e>(&'e self, target: Document<'e>) -> Result<Executor<'e>> {
         let variables = Variables::Passing(self.passing.iter().map(|argument| (argument, OnceCell::new())).collect());
-        Executor::new(target, path_of(Some(self.path))?, variables, true, self.session)
+        Ok(Executor::new(target, path_of(Some(self.path))?, variables, true, self.session))
     }
 
-    /// Returns whether the path finds an item in the `jsonb` value `target`.
-    pub fn exists(&self, target: &'a str) -> Result<Option<bool>> {
-        let executor = self.executor(target)?;
-        let mut sink = Sink::existence(executor.is_lax());
-        let fits = executor.execute(self.is_silent, &mut sink)?;
-        Ok(fits.then_some(sink.count > 0))
+    /// Returns whether the path finds an item.
+    pub fn exists(&self, target: JsonbText<'_>) -> Result<Option<bool>> {
+        target.with_document(|target| self.executor(target)?.finds_item(self.is_silent))
     }
 
-    /// Returns the first `max_kept` items that the path finds in the `jsonb` value `target`.
-    pub fn items(&self, target: &'a str, max_kept: usize) -> Result<Option<Vec<SqlJsonItem>>> {
-        let mut sink = Sink::keeping(max_kept);
-        if !self.executor(target)?.execute(self.is_silent, &mut sink)? {
-            return Ok(None);
-        }
-        interrupt::allocate(sink.items.len() * size_of::<SqlJsonItem>())?;
-        sink.items.iter().map(Item::to_sql_json).collect::<Result<_>>().map(Some)
+    /// Returns the first `max_kept` items that the path finds.
+    pub fn items(&self, target: JsonbText<'_>, max_kept: usize) -> Result<Option<Vec<SqlJsonItem>>> {
+        target.with_document(|target| {
+            let mut sink = Sink::keeping(max_kept);
+            if !self.executor(target)?.execute(self.is_silent, &mut sink)? {
+                return Ok(None);
+            }
+            interrupt::allocate(sink.items.len() * size_of::<SqlJsonItem>())?;
+            sink.items.iter().map(Item::to_sql_json).collect::<Result<_>>().map(Some)
+        })
     }
 }
