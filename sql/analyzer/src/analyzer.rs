@@ -36,6 +36,8 @@ pub struct Analyzer<'a> {
     pub(crate) has_met_tid: bool,
     /// The number of nested views whose queries are put in.
     pub(crate) view_levels: usize,
+    /// The oid of the only rule of its relation and event that fires, if the others are left out.
+    pub(crate) only_rule: Option<u32>,
     nesting: usize,
 }
 
@@ -131,6 +133,7 @@ impl<'a> Analyzer<'a> {
             remote_columns: None,
             has_met_tid: false,
             view_levels: usize::MAX,
+            only_rule: None,
             nesting: 0,
         };
         analyzer.source.path = analyzer.path_of(&session.schemas);
@@ -161,6 +164,12 @@ impl<'a> Analyzer<'a> {
     #[must_use]
     pub fn with_view_levels(self, levels: usize) -> Self {
         Analyzer { view_levels: levels, ..self }
+    }
+
+    /// Leaves out the rules that would fire beside the one with this oid. The statement is then only good for checks.
+    #[must_use]
+    pub fn with_only_rule(self, rule: Option<u32>) -> Self {
+        Analyzer { only_rule: rule, ..self }
     }
 
     /// Removes and returns the notices that the analysis has raised.

@@ -17,7 +17,10 @@ use parking_lot::RwLock;
 use pg::catalog::{Catalog, TaskCatalogs};
 
 pub use crate::types::cache::row;
-use crate::{CatalogSnapshot, ReferencedRoutines, TableDescriptor};
+use crate::{CatalogSnapshot, ReferencedRoutines, Table, TableDescriptor};
+
+/// Up to this number of expressions, a table is so small that a copy for each costs little.
+const FEW_EXPRESSIONS: usize = 4;
 
 #[derive(Default)]
 struct DatabaseTypes {
@@ -125,6 +128,21 @@ impl TypeScope {
     pub fn call<T>(&self, work: impl FnOnce() -> T) -> T {
         SESSION.sync_scope(Arc::clone(&self.0), work)
     }
+}
+
+/// Calls `compile`, which compiles many expressions of `table`, in a scope whose catalog has that very descriptor.
+/// Otherwise each expression would put a copy of the table into a catalog of its own.
+pub fn with_table<T>(table: &Table, compile: impl FnOnce() -> T) -> T {
+    if table.expressions().nth(FEW_EXPRESSIONS).is_none() {
+        return compile();
+    }
+    let mut catalog = table.family.callable.catalog();
+    if catalog.by_id(table.id).is_some_and(|stored| Arc::ptr_eq(stored, table)) {
+        return compile();
+    }
+
+    catalog.put(Arc::clone(table));
+    TypeScope::of_past(&catalog).call(compile)
 }
 
 /// Records that the current session has added the enum label with this oid. It cannot be used until the commit.

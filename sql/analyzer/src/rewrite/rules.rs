@@ -306,6 +306,9 @@ impl Analyzer<'_> {
             WriteKind::Delete | WriteKind::Merge => RuleEvent::Delete,
         };
         rules.retain(|rule| rule.event == event);
+        if let Some(only) = rules.iter().find(|rule| Some(rule.oid) == self.only_rule) {
+            rules = vec![Arc::clone(only)];
+        }
         rules.sort_by(|one, other| one.name.cmp(&other.name));
         Ok((rules, has_update_rule))
     }

@@ -54,7 +54,7 @@ pub async fn load(
     let garbage = Garbage::Index(table.storage_id, index.descriptor.id);
     let mut loader = Loader::new(
         gateway.client().clone(),
-        Arc::new(Target::new(Arc::clone(table))),
+        Arc::new(Target::for_index_build(Arc::clone(table), index.clone())),
         gateway.spill_space(&transaction.backend),
         unique,
         CHUNK_BYTES,

@@ -12,7 +12,7 @@ use catalog::{
 };
 use pg::{
     Kind, NoHost, Runtime, SessionSnapshot, Statement,
-    catalog::{Catalog, Definition, Function, Relation, Row, RuleEvent, StoredSql, with_current},
+    catalog::{Catalog, Definition, Function, Relation, Row, Rule, RuleEvent, StoredSql, with_current},
     eval::support,
     oids, quoted,
     tree::Expr,
@@ -22,6 +22,8 @@ use planner::{PlanRequest, advice::Steering};
 /// The levels of views that are planned with a new definition. Deeper ones were checked when they were new, and a chain
 /// of views would take quadratic time.
 const CHECKED_VIEW_LEVELS: usize = 6;
+/// Up to this number of rules on a relation, a new one is planned together with the others.
+const CHECKED_RULES: usize = 8;
 
 /// Fails with the 0A000 that a use of a new definition would give. Other errors are left to the use, as in PostgreSQL:
 /// a privilege or an index may come later.
@@ -65,9 +67,9 @@ impl Checker<'_> {
     fn row(&self, row: &Row) -> Vec<SqlResult<()>> {
         match row {
             Row::Relation(view) if view.view.is_some() => vec![self.relation(view, None)],
-            Row::Rule(rule) => Vec::from_iter(
-                self.catalog.relation(rule.relation).map(|table| self.relation(&table, Some(rule.event))),
-            ),
+            Row::Rule(rule) => {
+                Vec::from_iter(self.catalog.relation(rule.relation).map(|table| self.relation(&table, Some(rule))))
+            }
             Row::Function(function) => {
                 let defaults = function.arguments.iter().filter_map(|argument| argument.default.as_ref());
                 let defaults = defaults.map(|sql| self.expression(sql, Place::FunctionDefault, ExpressionScope::Empty));
@@ -93,10 +95,10 @@ impl Checker<'_> {
         }
     }
 
-    /// Plans the simplest statement that reads a view, or that fires the rules of an event.
-    fn relation(&self, relation: &Relation, event: Option<RuleEvent>) -> SqlResult<()> {
+    /// Plans the simplest statement that reads a view, or that fires a rule.
+    fn relation(&self, relation: &Relation, rule: Option<&Rule>) -> SqlResult<()> {
         let name = Deparser::stored(&self.catalog).relation_name(relation.oid)?;
-        let text = match (event, relation.columns.first()) {
+        let text = match (rule.map(|rule| rule.event), relation.columns.first()) {
             (None, _) => format!("TABLE {name}"),
             (Some(RuleEvent::Update), None) => return Ok(()),
             (Some(RuleEvent::Update), Some(column)) => format!("UPDATE {name} SET {} = DEFAULT", quoted(&column.name)),
@@ -104,7 +106,10 @@ impl Checker<'_> {
             (Some(RuleEvent::Delete), _) => format!("DELETE FROM {name}"),
         };
 
-        let mut analyzer = Analyzer::new(&self.catalog, self.session).with_view_levels(CHECKED_VIEW_LEVELS);
+        let has_many = |rule: &&Rule| self.catalog.rules(rule.relation).len() > CHECKED_RULES;
+        let mut analyzer = Analyzer::new(&self.catalog, self.session)
+            .with_view_levels(CHECKED_VIEW_LEVELS)
+            .with_only_rule(rule.filter(has_many).map(|rule| rule.oid));
         let query = analyzer.statement(super::parse_statement(&text)?.node())?;
         self.plan_all(&analyzer.compile(query)?)
     }

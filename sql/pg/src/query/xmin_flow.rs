@@ -25,6 +25,10 @@ use crate::{
 /// For each column of a result, or each argument of a call: whether it is tainted.
 type Taints = Vec<bool>;
 
+/// The levels of calls that are followed without a session, where nothing reads a table. A new definition is checked
+/// that way, and a chain of functions would take quadratic time. Each use of it is followed to the end.
+const CHECKED_CALL_LEVELS: usize = 6;
+
 /// The functions whose result has their arguments as parts of a longer text.
 const EMBEDDING_FUNCTIONS: [&str; 6] = ["format", "concat", "concat_ws", "textcat", "anytextcat", "textanycat"];
 
@@ -81,6 +85,7 @@ impl Statement {
             runtime,
             catalog: &*self.catalog,
             call_results: Default::default(),
+            call_depth: 0,
             scope: Default::default(),
             has_read_xmin: false,
             has_xmin_parameter: parameters.contains(&Taint::Xmin),
@@ -136,6 +141,8 @@ struct TaintAnalysis<'a> {
     catalog: &'a dyn Catalog,
     /// The results of the functions visited so far, by oid and arguments.
     call_results: BTreeMap<(u32, Taints), Taints>,
+    /// The number of calls around the body that is being visited.
+    call_depth: usize,
     scope: TaintScope,
     /// Whether the statement reads a table's `xmin`.
     has_read_xmin: bool,
@@ -458,7 +465,9 @@ impl TaintAnalysis<'_> {
         let taints = Vec::from_iter(arguments.iter().map(|argument| self.visit_expr(argument)));
         let key = (call.oid, taints.clone());
         let mut result = vec![taints.contains(&true)];
+        let is_out_of_reach = self.call_depth >= CHECKED_CALL_LEVELS && self.runtime.host().statements().is_none();
         if self.call_results.contains_key(&key)
+            || is_out_of_reach
             || self.stack_error.is_some()
             || !(oids::is_user_defined(call.oid) || result[0])
         {
@@ -476,9 +485,11 @@ impl TaintAnalysis<'_> {
         // A recursive call finds this entry.
         self.call_results.insert(key.clone(), result.clone());
         let types = Vec::from_iter(arguments.iter().take(function.input_types.len()).map(|argument| argument.ty));
+        self.call_depth += 1;
         for query in self.catalog.function_body(&function, &types, self.runtime.session_snapshot).unwrap_or_default() {
             result = self.visit_statement(&query, taints.clone());
         }
+        self.call_depth -= 1;
         self.call_results.insert(key, result.clone());
         Some(result)
     }

@@ -22,8 +22,18 @@ const UNKNOWN_ROWS: f64 = 100.0;
 
 pub(crate) fn plan_values(state: &PlannerState, columns: Vec<ColumnId>, rows: Vec<Vec<Expr>>) -> Node {
     let estimate = estimate(state, &columns, rows.len() as f64, 0.0);
-    let rows = rows.into_iter().map(|row| row.into_iter().map(Scalar::new).collect()).collect();
-    Node::new(NodeKind::Values(Values { columns, rows }), estimate)
+
+    // A column often has the same call in each row, such as that of its default. Those are compiled only once.
+    let mut scalars: Vec<Vec<Scalar>> = Vec::with_capacity(rows.len());
+    for row in rows {
+        let scalar = |(at, value): (usize, Expr)| match scalars.last().and_then(|above| above.get(at)) {
+            Some(above) if value.as_const().is_none() && *above.expr() == value => above.clone(),
+            _ => Scalar::new(value),
+        };
+        let row = row.into_iter().enumerate().map(scalar).collect();
+        scalars.push(row);
+    }
+    Node::new(NodeKind::Values(Values { columns, rows: scalars }), estimate)
 }
 
 pub(crate) fn plan_functions(state: &PlannerState, functions: FunctionCalls) -> Node {

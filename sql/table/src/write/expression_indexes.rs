@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use catalog::{Table, descriptor::IndexEntryKind};
+use catalog::{Table, descriptor::IndexEntryKind, user_types};
 
 use crate::{codec::IndexCodec, descriptor_cache::DescriptorCache};
 
@@ -14,5 +14,6 @@ pub fn of(table: &Table) -> Vec<Arc<IndexCodec>> {
         return Vec::new();
     }
     let stored = table.expression_indexes.iter().filter(|index| index.entries != IndexEntryKind::None);
-    COMPILED.get(table, || stored.map(|index| Arc::new(IndexCodec::of_expressions(table, index))).collect()).to_vec()
+    let compile = || stored.map(|index| Arc::new(IndexCodec::of_expressions(table, index))).collect();
+    COMPILED.get(table, || user_types::with_table(table, compile)).to_vec()
 }

@@ -98,6 +98,22 @@ impl Target {
         TARGETS.get(table, || Target::new(Arc::clone(table)))
     }
 
+    /// Creates the target for the entries of one new index. It compiles no other index and no check, so it can take no
+    /// rows.
+    pub fn for_index_build(table: Table, index: IndexCodec) -> Self {
+        Target {
+            codec: TableCodec::new(&table),
+            indexes: vec![index],
+            checks: Vec::new(),
+            not_valid_not_nulls: Vec::new(),
+            virtual_not_null: Arc::default(),
+            partition_check: None,
+            is_rewrite: false,
+            generation_inputs: OnceLock::new(),
+            table,
+        }
+    }
+
     /// Creates the target into which a table rewrite copies the existing rows. Of the row constraints, it checks only
     /// valid NOT NULL and the given `checks`, because the rewrite cannot violate the others.
     pub fn for_rewrite(table: Table, checks: Vec<Check>) -> Self {
@@ -331,13 +347,14 @@ fn compile_checks(table: &Table) -> (Vec<Check>, Option<Check>) {
         return (Vec::new(), None);
     }
 
-    Arc::unwrap_or_clone(COMPILED.get(table, || {
+    let compile = || {
         let bound = table.family.partition.as_ref().map(|member| CheckDescriptor::unnamed(member.constraint.clone()));
         (
             table.checks.iter().filter(|check| check.enforced).map(|check| Check::new(table, check)).collect(),
             bound.map(|expression| Check::new(table, &expression)),
         )
-    }))
+    };
+    Arc::unwrap_or_clone(COMPILED.get(table, || catalog::user_types::with_table(table, compile)))
 }
 
 /// Returns error 23502 for a new row with a NULL in a NOT NULL column.
