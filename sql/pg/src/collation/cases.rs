@@ -3,7 +3,7 @@
 use rupg_common::Result;
 
 use super::{Collator, LocaleProvider};
-use crate::parse::parsed::not_yet;
+use crate::{interrupt, kernel::text_buffer::map_characters, parse::parsed::not_yet};
 
 impl Collator {
     /// Returns true if letters have the full cases and classes of Unicode, as opposed to those of the C library.
@@ -51,7 +51,7 @@ impl Collator {
         self.check_case_mapping(text, false)?;
         let text: &str = if self.is_turkic() { &text.replace('İ', "i").replace('I', "ı") } else { text };
         let one = |letter: char| letter.to_lowercase().next().unwrap_or(letter);
-        Ok(if self.follows_unicode() { text.to_lowercase() } else { text.chars().map(one).collect() })
+        if self.follows_unicode() { Ok(text.to_lowercase()) } else { map_characters(text, one) }
     }
 
     /// Returns the text in upper case. Only under the rules of Unicode does `ß` become `SS`.
@@ -59,18 +59,18 @@ impl Collator {
         self.check_case_mapping(text, true)?;
         let text: &str = if self.is_turkic() { &text.replace('i', "İ") } else { text };
         let one = |letter: char| Some(letter.to_uppercase()).filter(|all| all.len() == 1)?.next();
-        Ok(if self.follows_unicode() {
-            text.to_uppercase()
-        } else {
-            text.chars().map(|character| one(character).unwrap_or(character)).collect()
-        })
+        if self.follows_unicode() {
+            return Ok(text.to_uppercase());
+        }
+        map_characters(text, |letter| one(letter).unwrap_or(letter))
     }
 
     /// Implements `casefold`. It is Unicode's full case folding under the rules of Unicode, its simple one under the
     /// builtin `C.UTF-8`, and else the same as `lower`.
-    pub(crate) fn casefold(self, text: &str) -> String {
+    pub(crate) fn casefold(self, text: &str) -> Result<String> {
         let mut folded = String::with_capacity(text.len());
         for letter in text.chars() {
+            interrupt::step(1)?;
             match letter {
                 'I' | 'İ' if self.is_turkic() => folded.push(if letter == 'I' { 'ı' } else { 'i' }),
                 _ if self.is_simple_builtin() => folded.push(fold_simply(letter)),
@@ -81,13 +81,13 @@ impl Collator {
                 _ => folded.extend(letter.to_lowercase().flat_map(char::to_uppercase).flat_map(char::to_lowercase)),
             }
         }
-        folded
+        Ok(folded)
     }
 
     /// Implements `initcap`. For ICU, a word goes on across an underscore, and across an apostrophe or a period between
     /// two letters or two digits (Unicode Standard Annex 29).
     pub(crate) fn initcap(self, text: &str) -> Result<String> {
-        crate::interrupt::allocate(2 * size_of::<char>() * text.len())?;
+        interrupt::allocate(2 * size_of::<char>() * text.len())?;
         let letters = Vec::from_iter(text.chars());
         let is_alphanumeric = |letter: char| {
             if self.is_simple_builtin() {
@@ -112,7 +112,7 @@ impl Collator {
         let mut result = String::new();
         let mut at = 0;
         while let Some(first) = letters.get(at) {
-            crate::interrupt::step(16)?;
+            interrupt::step(16)?;
             let is_word = is_alphanumeric(*first);
             let end = (at + 1..letters.len()).find(|at| !(is_word && continues(*at))).unwrap_or(letters.len());
             let initial: String = match special_titlecase(*first).filter(|_| self.follows_unicode()) {

@@ -16,6 +16,7 @@ pub mod host;
 pub(crate) mod information_schema;
 pub mod interrupt;
 pub(crate) mod json_rows;
+mod letter_case;
 pub mod operators;
 pub mod overrides;
 pub mod partition_hash;

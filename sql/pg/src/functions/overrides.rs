@@ -20,14 +20,14 @@ use crate::{
         self, Catalog,
         builtin::{OidCache, own_rows},
     },
-    compat::{kernels, numeric, pg19, text_search},
+    compat::{kernels, numeric, pg19},
     extensions::{self, available},
     functions::{
         bivariate, check_table,
         collations::{self, CharacterRules},
         column_definitions, domains, information_schema,
         json_rows::{self, FORMS, Signature},
-        partition_hash as hash, partition_tree, record_functions,
+        letter_case, partition_hash as hash, partition_tree, record_functions,
     },
     native::{self, patterns},
     node::{Expr, ExprKind, Func, FuncForm, SqlValue},
@@ -39,7 +39,7 @@ use crate::{
 #[derive(Clone, Copy)]
 enum Implementation {
     /// Runs a FlareDB function that maps one text to another.
-    Text(fn(&str) -> String),
+    Text(fn(&str) -> Result<String>),
     /// Runs a FlareDB function that needs the client's session.
     Session(fn(&[Value], &CallEnvironment<'_>) -> Result<Value>),
     /// Like `Session`, for a function that also needs the types of its arguments.
@@ -164,10 +164,10 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3424, Implementation::SessionSet(partition_tree::root)),
     (3425, Implementation::SessionSet(partition_tree::ancestors)),
     (UNNEST, Implementation::Set(unnest_rows)),
-    (LOWER, Implementation::Text(|text| text.chars().map(text_search::lower).collect())),
-    (UPPER, Implementation::Text(|text| text.chars().map(upper).collect())),
-    (CASEFOLD, Implementation::Text(|text| text.chars().map(text_search::lower).collect())),
-    (872, Implementation::Text(initcap)),
+    (LOWER, Implementation::Text(letter_case::lower)),
+    (UPPER, Implementation::Text(letter_case::upper)),
+    (CASEFOLD, Implementation::Text(letter_case::lower)),
+    (872, Implementation::Text(letter_case::initcap)),
     (
         1574,
         Implementation::Session(|arguments, sequence| {
@@ -535,7 +535,7 @@ pub(crate) fn call(
             Value::Text(match oid {
                 LOWER => collator.lower(text)?,
                 UPPER => collator.upper(text)?,
-                CASEFOLD => collator.casefold(text),
+                CASEFOLD => collator.casefold(text)?,
                 _ => collator.initcap(text)?,
             })
         }
@@ -578,7 +578,7 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
 
     match run {
         Implementation::Text(text) => match arguments {
-            [Value::Text(argument)] => Ok(Value::Text(text(argument))),
+            [Value::Text(argument)] => text(argument).map(Value::Text),
             _ => Ok(Value::Null),
         },
         Implementation::Session(run) => run(arguments, around),
@@ -647,21 +647,6 @@ fn unnest_rows(arguments: &[Value]) -> Result<Vec<Value>> {
         Ok(value.clone().unwrap_or(Value::Null))
     };
     array.values.iter().map(element).collect()
-}
-
-/// Upper-cases a letter like `towupper`, which always returns one character: ß is unchanged.
-fn upper(letter: char) -> char {
-    crate::collation::LetterRules::Unicode.upper(letter)
-}
-
-fn initcap(text: &str) -> String {
-    let mut inside = false;
-    let letter = |letter: char| {
-        let next = if inside { text_search::lower(letter) } else { upper(letter) };
-        inside = letter.is_alphanumeric();
-        next
-    };
-    text.chars().map(letter).collect()
 }
 
 /// The catalog and session that FlareDB's own version of a built-in function can use while it runs.

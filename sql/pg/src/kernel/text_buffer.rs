@@ -70,3 +70,13 @@ pub(crate) fn pieces(mut text: &str) -> impl Iterator<Item = &str> {
         (!piece.is_empty()).then_some(piece)
     })
 }
+
+/// Maps each character of a text to another. Fails like [`interrupt::step`].
+pub(crate) fn map_characters(text: &str, mut map: impl FnMut(char) -> char) -> Result<String> {
+    let mut mapped = String::with_capacity(text.len());
+    for piece in pieces(text) {
+        interrupt::step(piece.len())?;
+        mapped.extend(piece.chars().map(&mut map));
+    }
+    Ok(mapped)
+}

@@ -6,7 +6,7 @@ use arrow::{
     datatypes::{DataType, Decimal128Type, Float64Type, Int32Type, Int64Type},
 };
 use catalog::{
-    error::SqlResult,
+    error::{SqlError, SqlResult, SqlState},
     types::{
         ColumnType, PgType,
         arrow::{ColumnBuilder, datum_at},
@@ -15,8 +15,12 @@ use catalog::{
 };
 use pg::{Numeric, Value};
 
+use crate::memory;
+
 /// Maximum number of enum labels that are cached while a column is converted. The cache is searched linearly.
 const MAX_LABELS: usize = 32;
+/// The most bytes of the values in one column. Arrow panics when their offsets pass 2 GB.
+const MAX_COLUMN_BYTES: usize = 1 << 30;
 
 /// Converts an Arrow column of the SQL type `column_type` to values.
 pub fn values_of(column: &ArrayRef, column_type: ColumnType) -> SqlResult<Vec<Value>> {
@@ -61,14 +65,22 @@ fn opaque_values(column: &ArrayRef, pg_type: PgType) -> SqlResult<Vec<Value>> {
 }
 
 /// Builds one Arrow column from chunks of values. Fails with 0A000 for a numeric that the Arrow decimal type cannot
-/// hold.
+/// hold, with 53200 without the memory, and with 54000 beyond 1 GB.
 pub fn column_of(
     chunks: impl IntoIterator<Item = SqlResult<Vec<Value>>>,
     column_type: ColumnType,
 ) -> SqlResult<ArrayRef> {
     let mut builder = ColumnBuilder::stored(column_type, 0);
+    let mut bytes = 0;
     for chunk in chunks {
-        chunk?.into_iter().try_for_each(|value| builder.push(&values::datum(value, column_type)?))?;
+        let chunk = chunk?;
+        bytes += chunk.iter().map(pg::eval::value_bytes).sum::<usize>();
+        if bytes > MAX_COLUMN_BYTES {
+            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the values of a batch of rows exceed 1 GB"));
+        }
+        // The builder's buffer doubles as it grows.
+        memory::check_room(2 * bytes)?;
+        chunk.into_iter().try_for_each(|value| builder.push(&values::datum(value, column_type)?))?;
     }
     Ok(builder.finish())
 }

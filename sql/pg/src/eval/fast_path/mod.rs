@@ -176,12 +176,15 @@ fn normal_float(number: f64) -> Option<Value> {
     number.is_normal().then_some(Value::Float8(number))
 }
 
+/// Returns an ASCII text, if there is room for a copy of it.
 fn as_ascii(value: &Value) -> Option<&str> {
-    value.as_str().filter(|text| text.is_ascii())
+    value.as_str().filter(|text| text.is_ascii() && crate::interrupt::allocate(text.len()).is_ok())
 }
 
 fn concatenate(left: &str, right: &str) -> Option<Value> {
-    (left.len() + right.len() < super::LARGE_VALUE_BYTES).then(|| Value::Text([left, right].concat()))
+    let length = Some(left.len() + right.len()).filter(|length| *length < super::LARGE_VALUE_BYTES)?;
+    crate::interrupt::allocate(length).ok()?;
+    Some(Value::Text([left, right].concat()))
 }
 
 fn like(text: &Value, pattern: &Value) -> Option<bool> {

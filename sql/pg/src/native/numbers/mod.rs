@@ -145,7 +145,7 @@ fn template_cost(_: &Call<'_>, arguments: &[Value]) -> Estimate {
 
     let length = template.len() as f64;
     let value_length = decimal_digits(arguments) + text_at(arguments, 0).len() as f64;
-    Estimate { steps: 100.0 * length, bytes: 320.0 * length + 4.0 * value_length }
+    Estimate { steps: 200.0 * length, bytes: 320.0 * length + 4.0 * value_length }
 }
 
 fn series_cost(_: &Call<'_>, arguments: &[Value]) -> Estimate {

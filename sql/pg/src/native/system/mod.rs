@@ -154,7 +154,8 @@ pub(super) const ENTRIES: &[Entry] = &[
          pg_stat_get_replication_slot pg_stat_have_stats pg_stat_get_subscription_stats pg_stat_get_backend_subxact
          pg_stat_get_backend_activity pg_stat_get_backend_wait_event_type pg_stat_get_backend_wait_event
          pg_stat_get_backend_client_addr pg_stat_get_archiver pg_stat_get_io pg_stat_get_lock pg_stat_get_wal
-         pg_stat_get_backend_wal pg_stat_get_recovery_prefetch pg_stat_get_slru pg_stat_clear_snapshot
+         pg_stat_get_backend_wal pg_stat_get_recovery_prefetch pg_stat_get_slru pg_stat_get_subscription
+         pg_stat_clear_snapshot
          pg_stat_force_next_flush pg_stat_reset pg_stat_reset_shared pg_stat_reset_single_table_counters
          pg_stat_reset_single_function_counters pg_stat_reset_replication_slot pg_stat_reset_subscription_stats
          pg_stat_file_1arg pg_stat_file pg_get_wait_events pg_get_shmem_allocations_numa

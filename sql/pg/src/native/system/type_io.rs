@@ -20,6 +20,10 @@ use crate::{
 /// reserves by itself what exceeds that.
 pub(crate) const EXTENSION_FACTOR: usize = 8;
 
+/// A text of up to so many bytes is read without a check, if that takes linear time. So a caller that tries whether a
+/// word is an integer or a boolean cannot take a cancel for a no.
+const SHORT_TEXT_BYTES: usize = 64;
+
 /// Returns the cost of a function of this type, and its kernel if that is our own.
 fn body_of(row: &TypeRow, function: u32) -> Body {
     static BODIES: OidCache<Body> = OidCache::new();
@@ -38,6 +42,7 @@ fn call_of<'a>(session: &'a dyn Session, args: &'a [u32], ret: u32) -> Call<'a> 
 pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
     let Some(row) = builtin::type_by_oid(type_oid) else { return rupg_func::input(type_oid, text, type_mod, session) };
     match body_of(row, row.input) {
+        Body { kernel: None, cost: Cost::Linear(_), .. } if text.len() <= SHORT_TEXT_BYTES => {}
         Body { kernel: None, cost: Cost::Linear(factor), .. } => interrupt::allocate(text.len() * usize::from(factor))?,
         body => {
             interrupt::allocate(text.len())?;
