@@ -3,7 +3,7 @@
 use tests::cluster::{Cluster, Node, refusal, rows};
 
 /// Returns a field of `/proc/PID/status`, in MiB.
-fn mib(node: &Node, field: &str) -> u64 {
+pub(crate) fn mib(node: &Node, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid().unwrap())).unwrap();
     status.lines().find_map(|line| line.strip_prefix(field)?.trim_end_matches("kB").trim().parse::<u64>().ok()).unwrap()
         >> 10

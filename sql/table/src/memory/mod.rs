@@ -48,9 +48,7 @@ thread_local! {
 /// Measures the memory use of the process.
 pub trait Meter: Send + Sync {
     /// Returns the process's limit, in bytes.
-    fn limit_bytes(&self) -> usize {
-        usize::MAX
-    }
+    fn limit_bytes(&self) -> usize;
     /// Bytes that this thread has allocated, less those that it has freed.
     fn thread_bytes(&self) -> i64;
     /// Whether `more` bytes would take the process beyond its limit, even after the caches have given their memory back.
