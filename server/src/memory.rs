@@ -225,6 +225,10 @@ impl table::memory::Meter for ProcessMemory {
         })
     }
 
+    fn release_unused_stack(&self) {
+        platform::memory::release_unused_stack();
+    }
+
     fn release_free_pages(&self) {
         run_jemalloc_command(c"arena.4096.purge");
     }

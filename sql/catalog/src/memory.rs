@@ -12,9 +12,10 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
+use bytes::Bytes;
 use pg::ObjectKind;
 
-use crate::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, descriptor::record, error::SqlResult};
+use crate::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, error::SqlResult};
 
 /// A descriptor without its texts: its entries in the snapshot's maps, its owner, and the rows derived from it.
 const OBJECT_BYTES: usize = 1_500;
@@ -22,6 +23,13 @@ const TABLE_BYTES: usize = 4_000;
 pub(crate) const SEQUENCE_BYTES: usize = 1_500;
 /// A column in its descriptor and in the rows derived from that.
 const COLUMN_BYTES: usize = 400;
+/// An index or a constraint.
+const PART_BYTES: usize = 600;
+/// An element of one of a table's lists, such as a column of an index or a partition.
+const ENTRY_BYTES: usize = 64;
+/// A text of up to this length is taken to have a tree of this many bytes for each of its own.
+const SHORT_TEXT_BYTES: usize = 256;
+const TREE_BYTES_PER_BYTE: usize = 32;
 /// A catalog of up to this size is loaded however full the node is, so that a small database can always be opened.
 const GUARANTEED_BYTES: usize = 4 << 20;
 /// Beyond that, a load asks for room each time that it has grown by this many bytes.
@@ -43,15 +51,38 @@ pub(crate) fn check_load(before: usize, after: usize) -> SqlResult<()> {
     ROOM_CHECK.get().filter(|_| is_due).map_or(Ok(()), |check| check(after))
 }
 
+/// Goes by lengths and counts, because every change of a table asks for it several times.
 pub(crate) fn table_bytes(table: &TableDescriptor) -> usize {
-    let trees: usize = table.expressions().map(pg::parse_tree_bytes).sum();
-    TABLE_BYTES + table.columns.len() * COLUMN_BYTES + 2 * record::encode(table).len() + trees
+    let family = &table.family;
+    let index_columns: usize = table.indexes.iter().map(|index| index.columns.len()).sum();
+    let parts = table.indexes.len() + table.expression_indexes.len() + table.foreign_keys.len() + table.checks.len();
+    let entries = index_columns + family.annotations.len() + family.children.len() + family.referrers.len();
+
+    let missing_values = table.columns.iter().filter_map(|column| column.missing.as_ref()).map(Bytes::len);
+    let index_texts = table.expression_indexes.iter().map(|index| &index.definition);
+    let bounds = family.partition.iter().map(|partition| &partition.bound);
+    let texts = family.annotations.values().chain(index_texts).chain(bounds).map(String::len);
+    let text_bytes: usize = missing_values.chain(texts).sum();
+
+    let trees: usize = table.expressions().map(tree_bytes).sum();
+    TABLE_BYTES
+        + table.columns.len() * COLUMN_BYTES
+        + parts * PART_BYTES
+        + entries * ENTRY_BYTES
+        + 2 * text_bytes
+        + trees
+}
+
+/// Estimates the memory of stored SQL once it is parsed. Only a long text is worth counting its tokens.
+fn tree_bytes(text: &str) -> usize {
+    if text.len() <= SHORT_TEXT_BYTES { text.len() * TREE_BYTES_PER_BYTE } else { pg::parse_tree_bytes(text) }
 }
 
 pub(crate) fn object_bytes(object: &ObjectDescriptor) -> usize {
     let has_trees =
         object.kind.has_sql_definition() && !matches!(object.kind, ObjectKind::Note | ObjectKind::Extension);
-    let trees = if has_trees { object.statements.iter().map(|text| pg::parse_tree_bytes(text)).sum() } else { 0 };
+    let parsed = object.statements.iter().filter(|text| has_trees && !text.starts_with("COMMENT"));
+    let trees: usize = parsed.map(|text| tree_bytes(text)).sum();
 
     let texts = [&object.statements, &object.path, &object.others].into_iter().flatten();
     let text_bytes: usize = texts.map(|text| size_of::<String>() + text.len()).sum();

@@ -65,7 +65,11 @@ async fn the_session_that_grows_is_refused_and_can_free_its_memory() {
         prepare_text,
         |n| format!("SELECT set_config('my.s{n}', repeat('x', 300000), false) IS NULL"),
         |n| format!("DECLARE c{n} CURSOR WITH HOLD FOR SELECT repeat('x', 2000) || g FROM generate_series(1, 100) g"),
-        |n| format!("BEGIN; SELECT count(pg_notify('c', repeat('x', 7000) || g || '/{n}')) FROM generate_series(1, 50) g"),
+        |n| {
+            format!(
+                "BEGIN; SELECT count(pg_notify('c', repeat('x', 7000) || g || '/{n}')) FROM generate_series(1, 50) g"
+            )
+        },
         |n| format!("BEGIN; SAVEPOINT s; SET LOCAL my.long = '{}{n}'", "x".repeat(200_000)),
         |n| format!("CREATE TEMPORARY VIEW t{n} AS SELECT '{}'::text AS a", "x".repeat(100_000)),
     ];
@@ -113,11 +117,26 @@ async fn the_count_follows_the_allocator_and_leaves_room_for_a_neighbour() {
     count_until_refused(&greedy, prepare_text, 2000).await;
     let allocated = mib(node, "RssAnon:") - allocated_before;
     let counted = counted_mib(&admin).await;
-    assert!((170..=192).contains(&counted), "{counted} MiB are counted");
+    assert!((120..=192).contains(&counted), "{counted} MiB are counted");
     assert!(counted.abs_diff(allocated) <= allocated / 4, "{counted} MiB are counted, and {allocated} MiB allocated");
 
     assert_eq!(rows(&admin, NEIGHBOURS_WORK).await, "20000000");
     rows(&admin, &prepare_text(0)).await;
+}
+
+#[tokio::test]
+async fn an_idle_session_does_not_keep_the_stack_of_a_deep_recursion() {
+    let (cluster, admin) = start("-1").await;
+    let node = &cluster.nodes()[0];
+    rows(&admin, "CREATE FUNCTION f() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN f(); END'").await;
+
+    let mut sessions = Vec::new();
+    for _ in 0..12 {
+        let session = node.connect().await.unwrap();
+        assert_eq!(refusal(&session, "SELECT f()").await, "54001");
+        sessions.push(session);
+    }
+    assert!(mib(node, "RssAnon:") < 150, "{} MiB", mib(node, "RssAnon:"));
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Tests of the `--memory` limit on a real process.
 
-use tests::cluster::{Cluster, Node, refusal, rows};
+use tests::cluster::{Cluster, Node, connect, refusal, rows};
 
 /// Returns a field of `/proc/PID/status`, in MiB.
 pub(crate) fn mib(node: &Node, field: &str) -> u64 {
@@ -125,14 +125,18 @@ async fn operators_spill_on_a_node_that_is_full() {
         "CREATE TABLE w AS SELECT n, repeat(md5(n::text), 100) AS s FROM generate_series(1, 12000) n; ANALYZE w";
     rows(&client, table).await;
 
-    // Settings cannot spill, and small transactions are never refused. The limit for statements is 7/8 of 512 MiB.
+    // Notifications cannot spill. The limit for statements is 7/8 of 512 MiB, which no single group may fill.
+    let databases = ["a", "b", "c", "d"];
+    for name in databases {
+        rows(&client, &format!("CREATE DATABASE {name}")).await;
+    }
+    let hold = "BEGIN; SELECT count(pg_notify('c', repeat('x', 7000) || n)) FROM generate_series(1, 200) n";
     let mut holders = Vec::new();
     let mut fill = async || {
-        while mib(node, "RssAnon:") < 470 {
-            let holder = node.connect().await.unwrap();
-            for name in ["a", "b", "c", "d"] {
-                rows(&holder, &format!("SELECT set_config('my.{name}', repeat('x', 500000), false) IS NULL")).await;
-            }
+        while mib(node, "RssAnon:") < 450 {
+            let database = databases[holders.len() % databases.len()];
+            let holder = connect(&format!("{} dbname={database}", node.connection())).await.unwrap();
+            rows(&holder, hold).await;
             holders.push(holder);
         }
     };

@@ -14,7 +14,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult};
 use futures::{future::BoxFuture, task::AtomicWaker};
 use parking_lot::{Condvar, Mutex};
-use table::memory::thread_bytes;
+use table::memory::{self, thread_bytes};
 
 use super::admission::{end_slice, reset_usage};
 
@@ -147,6 +147,11 @@ impl ThreadChannel {
     /// Blocks until the wake-up count differs from `wakeups`. Returns `false` on a timeout.
     fn park(&self, wakeups: u64, timeout: Option<Duration>) -> bool {
         end_slice();
+        // No allocator counts a stack, and a thread may wait for as long as its client likes.
+        if let Some(meter) = memory::meter() {
+            meter.release_unused_stack();
+        }
+
         let is_woken = || self.wakeups.load(SeqCst) != wakeups;
         if self.is_lockstep && is_woken() {
             self.task.wake();

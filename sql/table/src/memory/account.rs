@@ -4,6 +4,7 @@
 //! group like one large one, while a short statement never touches anything that is shared.
 
 use std::{
+    cell::Cell,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
@@ -26,10 +27,22 @@ const FIRST_STEP_BYTES: i64 = 128 << 10;
 /// A statement counts as large, and may have to wait for memory, once it has grown by this many bytes.
 const LARGE_BYTES: i64 = 2 * STEP_BYTES;
 /// How far a session may grow while the process is short of memory, in bytes. That suffices for the pages of scans and
-/// the rows in flight, so a statement that streams or spills can finish. All sessions together end at the limit.
+/// the rows in flight, so a statement that streams or spills can finish. `process` bounds all sessions together.
 const OVERDRAFT_BYTES: i64 = 32 << 20;
 
 static QUEUE: Mutex<MemoryQueue> = Mutex::new(MemoryQueue::new());
+
+thread_local! {
+    /// On a session's own thread: the top of its stack when its account was last charged.
+    static CHARGED_STACK_ADDRESS: Cell<Option<usize>> = const { Cell::new(None) };
+}
+
+/// Returns by how many bytes the calling thread's stack has grown since the last call. It grows downwards.
+fn stack_growth() -> i64 {
+    let local = 0_u8;
+    let address = std::ptr::from_ref(std::hint::black_box(&local)).addr();
+    CHARGED_STACK_ADDRESS.replace(Some(address)).map_or(0, |before| before.wrapping_sub(address) as i64)
+}
 
 /// What a client's statement does with memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,12 +113,14 @@ impl Account {
         }
     }
 
-    /// Charges to this account the net bytes that the calling thread has allocated since its previous call. The thread
-    /// must serve only one session. Returns an estimate of how much resident memory may grow before the next call.
+    /// Charges to this account the net bytes that the calling thread has allocated since its previous call, and the
+    /// growth of its stack. The thread must serve only one session. Returns an estimate of how much resident memory may
+    /// grow before the next call.
     pub fn add_thread(&self) -> usize {
         let now = ThreadUsage::now();
         let grown = now.growth_since(CHARGED_USAGE.replace(now));
         self.add(grown);
+        self.grow(stack_growth());
 
         let unannounced = grown.saturating_sub_unsigned(ANNOUNCED_BYTES.take() as u64);
         if unannounced < STEP_BYTES { 0 } else { unannounced as usize * UNSEEN_GROWTH }
@@ -130,6 +145,9 @@ impl Account {
         let bytes = session.take_unsettled();
         self.grow(if self.hands_off.load(Relaxed) { bytes.min(0) } else { bytes });
         CHARGED_USAGE.set(ThreadUsage::now());
+        if CHARGED_STACK_ADDRESS.get().is_some() {
+            self.grow(stack_growth());
+        }
 
         if !is_in_transaction {
             session.set_net_bytes(0);
@@ -214,7 +232,7 @@ impl Account {
         let unqueued_bytes = group.unqueued_bytes();
         let is_above_share = unqueued_bytes > meter.limit_bytes() / 16
             && unqueued_bytes + group.charged_bytes() > Priority::Large.part_of(bound_on_node(group));
-        if is_above_share && meter.operator_headroom() < 0 { Err(group.refuse_at_share()) } else { Ok(()) }
+        if is_above_share && process::is_crowded(Priority::Large) { Err(group.refuse_at_share()) } else { Ok(()) }
     }
 
     fn charge_group(&self, bytes: u64) {

@@ -128,12 +128,17 @@ impl MemoryCharge {
     /// Returns whether the group's charges, as they are, lie within its bounds. `is_small` grants the reserve of small
     /// sessions.
     pub fn is_within_bounds(&self, is_small: bool) -> bool {
-        check_bounds(&self.group, self.priority(is_small)).is_ok()
+        self.check_group(is_small).is_ok()
     }
 
     /// Fails with 53200 unless [`Self::is_within_bounds`].
     pub fn check_bounds(&self, is_small: bool) -> SqlResult<()> {
-        check_bounds(&self.group, self.priority(is_small)).map_err(|shortage| shortage.refuse(&self.group))
+        self.check_group(is_small).map_err(|shortage| shortage.refuse(&self.group))
+    }
+
+    fn check_group(&self, is_small: bool) -> Result<(), Shortage> {
+        check_bounds(&self.group, self.priority(is_small))?;
+        check_crowding(&self.group, self.priority(is_small))
     }
 
     fn priority(&self, is_small: bool) -> Priority {
@@ -206,6 +211,13 @@ pub(super) fn check_bounds(group: &GroupMemory, priority: Priority) -> Result<()
         return Err(Shortage::GroupLimit);
     }
     if group.charges_fit(bound_on_node(group), priority) { Ok(()) } else { Err(Shortage::Share) }
+}
+
+/// Checks, by a measurement, that a group which keeps much leaves room for the statements of others. The stores take a
+/// varying part of the process, and no count is exact.
+pub(super) fn check_crowding(group: &GroupMemory, priority: Priority) -> Result<(), Shortage> {
+    let keeps_much = group.charged_bytes() > process::limit_bytes() / 4;
+    if keeps_much && process::is_crowded(priority) { Err(Shortage::Share) } else { Ok(()) }
 }
 
 /// Returns the bytes that the other groups leave to `group`.

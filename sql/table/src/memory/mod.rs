@@ -60,6 +60,8 @@ pub trait Meter: Send + Sync {
     fn operator_headroom(&self) -> isize;
     /// Returns freed memory to the OS, so that [`Meter::pressure`] no longer counts it as used.
     fn release_free_pages(&self) {}
+    /// Returns to the OS the pages of the calling thread's stack that a deep recursion has left behind.
+    fn release_unused_stack(&self) {}
 }
 
 static METER: OnceLock<&'static dyn Meter> = OnceLock::new();

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-use super::{METER, STEP_BYTES};
+use super::{METER, STEP_BYTES, charge::Priority};
 
 /// The bytes of growth that were reported since the process last had room.
 static UNMEASURED_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -21,8 +21,20 @@ pub(super) fn is_short() -> bool {
     IS_SHORT.load(Relaxed)
 }
 
+/// Returns whether so much of the process is in use, without its caches, that a group which holds much must stop growing.
+/// What is left is for the statements of the other groups.
+pub(super) fn is_crowded(priority: Priority) -> bool {
+    let Some(meter) = METER.get() else { return false };
+    let sixteenths = if priority == Priority::Large { 10 } else { 11 };
+    let is_above = || meter.pressure(0).1 > meter.limit_bytes() / 16 * sixteenths;
+    is_above() && {
+        meter.release_free_pages();
+        is_above()
+    }
+}
+
 /// Returns whether a caller that has allocated `grown` bytes since its last call may allocate `more`. With
-/// `may_overdraw` it may take what [`super::Meter::lacks`] leaves of the limit. A refusal is always based on a new
+/// `may_overdraw` it may take the process to 15/16 of its limit. A refusal is always based on a new
 /// measurement.
 pub(super) fn has_room(grown: usize, more: usize, may_overdraw: bool) -> bool {
     let Some(meter) = METER.get() else { return true };
@@ -34,7 +46,8 @@ pub(super) fn has_room(grown: usize, more: usize, may_overdraw: bool) -> bool {
 
     let is_short = meter.lacks(more);
     IS_SHORT.store(is_short, Relaxed);
-    let has_room = !is_short || (may_overdraw && meter.pressure(0).1.saturating_add(more) <= meter.limit_bytes());
+    let fits_overdraft = || meter.pressure(0).1.saturating_add(more) <= meter.limit_bytes() / 16 * 15;
+    let has_room = !is_short || (may_overdraw && fits_overdraft());
     if has_room {
         UNMEASURED_BYTES.store(0, Relaxed);
     }

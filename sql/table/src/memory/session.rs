@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 
 use super::{
     GroupMemory, METER, MemoryCharge, ThreadUsage,
-    charge::{Priority, SMALL_BYTES, Shortage, check_bounds},
+    charge::{Priority, SMALL_BYTES, Shortage, check_bounds, check_crowding},
     process, thread_bytes,
 };
 
@@ -193,7 +193,11 @@ impl SessionMemory {
         }
 
         let by_size = if total <= SMALL_BYTES { Priority::SmallSession } else { Priority::Large };
-        check_bounds(&self.group, priority.unwrap_or(by_size))?;
+        let priority = priority.unwrap_or(by_size);
+        check_bounds(&self.group, priority)?;
+        if total / CHARGE_STEP_BYTES != total.saturating_sub(grown) / CHARGE_STEP_BYTES {
+            check_crowding(&self.group, priority)?;
+        }
         if grown == 0 || process::has_room(grown, 0, grown <= SMALL_BYTES) { Ok(()) } else { Err(Shortage::Process) }
     }
 }

@@ -142,8 +142,34 @@ async fn a_database_above_its_size_can_only_shrink() {
     rows(&tenant, "DELETE FROM t WHERE n = 1; DELETE FROM t WHERE n % 1000 = 0; DROP MATERIALIZED VIEW v").await;
     assert_eq!(rows(&tenant, "SELECT count(*) FROM t").await, "9989");
     rows(&tenant, "TRUNCATE t").await;
+    node.ctl(&["cluster", "purge", "--timeout", "60s"]).expect("nothing holds the past");
     wait::until("the space is free", LIMIT, || async { Ok(tenant.batch_execute("INSERT INTO t VALUES (0)").await?) })
         .await;
+}
+
+#[tokio::test]
+async fn truncated_rows_count_for_the_size_until_they_are_purged() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let admin = create_tenant(node, &["flaredb.max_database_size = '2MB'"]).await;
+    let tenant = connect_tenant(node, "").await.unwrap();
+    rows(&tenant, "CREATE TABLE t (body text)").await;
+
+    // One load is well below the limit.
+    let load = "INSERT INTO t SELECT md5(random()::text) FROM generate_series(1, 5000)";
+    let error = wait::until("the past reaches the limit", LIMIT, || async {
+        let outcome = tenant.batch_execute(load).await;
+        rows(&tenant, "TRUNCATE t").await;
+        outcome.err().ok_or_else(|| anyhow::anyhow!("rows are still taken"))
+    })
+    .await;
+    let error = error.as_db_error().unwrap();
+    assert_eq!(error.code().code(), "53100");
+    assert!(error.hint().unwrap().contains("cluster purge"), "{error}");
+    assert_eq!(usage_of_shop(&admin, "database_bytes > max_database_size").await, "t");
+
+    node.ctl(&["cluster", "purge", "--timeout", "60s"]).expect("nothing holds the past");
+    wait::until("the space is free", LIMIT, || async { Ok(tenant.batch_execute(load).await?) }).await;
 }
 
 #[tokio::test]

@@ -218,11 +218,14 @@ pub(super) struct ParameterizedQuery {
     search_path: Vec<String>,
     /// The query may look up objects while it runs, so its catalog must be up to date.
     may_look_up_catalog: bool,
+    /// Counts the copies of the expression.
+    _memory: KeptMemory,
 }
 
 impl ParameterizedQuery {
     /// Pairs an analysed query with its variables, and prepares the shortcuts that evaluate it without the executor.
     fn new(frame: &CallFrame<'_>, query: AnalysedQuery, binding: VariableParamMap, mode: SqlMode) -> Result<Self> {
+        let allocated = Allocated::from_now();
         let runtime = frame.expression_runtime();
         // An expression is simple if its query is a select list of one column and nothing else.
         let simple_expr = match query.single_statement().and_then(|only| only.expressions.as_deref()) {
@@ -257,6 +260,7 @@ impl ParameterizedQuery {
             catalog_generation: frame.analysis_context().catalog.generation(),
             search_path: runtime.schemas(),
             may_look_up_catalog: looks_up_objects,
+            _memory: KeptMemory::new(allocated.bytes()),
         })
     }
 

@@ -1,11 +1,11 @@
 //! What the values of a session's settings take in memory.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::error::SqlResult;
 use table::memory::KeptMemory;
 
-use super::{Settings, StoredValues};
+use super::Settings;
 
 /// A value is stored as text, and once more in the form that statements read.
 const COPIES: usize = 2;
@@ -17,14 +17,23 @@ const ENTRY_BYTES: usize = 80;
 pub(super) struct CountedValues {
     generation: u64,
     memory: Arc<KeptMemory>,
+    /// The size of the present custom settings, of which there may be too many to sum them for each SET.
+    custom_bytes: usize,
 }
 
-impl StoredValues {
-    fn bytes(&self) -> usize {
-        let builtin: usize = self.builtin.iter().map(String::len).sum();
-        let custom: usize = self.custom.iter().map(|(name, value)| ENTRY_BYTES + name.len() + value.len()).sum();
-        builtin + custom
+impl CountedValues {
+    pub(super) fn set_custom(&mut self, custom: &BTreeMap<String, String>) {
+        self.custom_bytes = custom.iter().map(|(name, value)| custom_bytes(name, value)).sum();
     }
+
+    pub(super) fn replace_custom(&mut self, name: &str, old: Option<&String>, new: &str) {
+        let old_bytes = old.map_or(0, |old| custom_bytes(name, old));
+        self.custom_bytes = (self.custom_bytes + custom_bytes(name, new)).saturating_sub(old_bytes);
+    }
+}
+
+fn custom_bytes(name: &str, value: &str) -> usize {
+    ENTRY_BYTES + name.len() + value.len()
 }
 
 impl Settings {
@@ -32,7 +41,7 @@ impl Settings {
     pub(super) fn check_room_for(&self, name: &str, value: &str) -> SqlResult<()> {
         let growth = match self.show(name) {
             Ok(present) => value.len().saturating_sub(present.len()),
-            Err(_) => ENTRY_BYTES + name.len() + value.len(),
+            Err(_) => custom_bytes(name, value),
         };
         KeptMemory::try_new(COPIES * growth).map(drop)
     }
@@ -41,8 +50,10 @@ impl Settings {
     #[inline]
     pub(crate) fn count_memory(&mut self) {
         if self.counted.generation != self.generation {
-            let bytes = COPIES * self.values.bytes() + self.search_path.len() * ENTRY_BYTES;
-            self.counted = CountedValues { generation: self.generation, memory: Arc::new(KeptMemory::new(bytes)) };
+            let builtin_bytes: usize = self.values.builtin.iter().map(String::len).sum();
+            let bytes = COPIES * (builtin_bytes + self.counted.custom_bytes) + self.search_path.len() * ENTRY_BYTES;
+            self.counted.memory = Arc::new(KeptMemory::new(bytes));
+            self.counted.generation = self.generation;
         }
     }
 

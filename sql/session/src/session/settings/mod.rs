@@ -794,8 +794,14 @@ impl Settings {
         if name != key && !self.values.custom.contains_key(&key) && pg::extensions::default_setting(&key).is_none() {
             Arc::make_mut(&mut self.custom_name_spellings).insert(key.clone(), pg::settings::folded_name(name));
         }
+        if self.values.custom.get(&key) == Some(&value) {
+            return;
+        }
+
+        self.counted.replace_custom(&key, self.values.custom.get(&key), &value);
+        Arc::make_mut(&mut self.format.extensions).insert(key.clone(), value.clone());
         Arc::make_mut(&mut self.values).custom.insert(key, value);
-        self.expose_custom_settings_to_functions();
+        self.generation += 1;
     }
 
     /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
@@ -1003,6 +1009,7 @@ impl Settings {
     /// Copies the custom settings (those with a dot, like `app.user`) and those of XML into `format`, so that functions
     /// without access to the session can read them.
     fn expose_custom_settings_to_functions(&mut self) {
+        self.counted.set_custom(&self.values.custom);
         let mut all = self.values.custom.clone();
         let exposed = [pg::backslashes::SETTING, "xmlbinary", "xmloption"]
             .map(|name| (&BUILTIN_SETTINGS[POSITIONS[name]], &self.values.builtin[POSITIONS[name]]));
