@@ -200,7 +200,7 @@ fn wide_rows(count: u32) -> String {
 async fn a_running_statement_stops_at_the_size_limit() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
-    let _admin = create_tenant(node, &["flaredb.max_database_size = '4MB'"]).await;
+    let admin = create_tenant(node, &[]).await;
     let tenant = connect_tenant(node, "").await.unwrap();
     let fill = "CREATE FUNCTION fill() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
         FOR i IN 1..100 LOOP
@@ -213,7 +213,7 @@ async fn a_running_statement_stops_at_the_size_limit() {
 
     // Each case writes at least 28 MB. No measurement sees the table `added`, which is never committed.
     let many_rows = wide_rows(40_000);
-    for sql in [
+    let cases = [
         format!("INSERT INTO t {many_rows}"),
         format!("CREATE TABLE added AS {many_rows}"),
         format!("CREATE TEMPORARY TABLE added AS {many_rows}"),
@@ -224,7 +224,10 @@ async fn a_running_statement_stops_at_the_size_limit() {
         "CREATE TABLE added (body text);
          CREATE TRIGGER fill AFTER DELETE ON t EXECUTE FUNCTION fill_on_delete(); DELETE FROM t"
             .to_owned(),
-    ] {
+    ];
+    for (megabytes, sql) in (4..).zip(cases) {
+        // The table that the last case has dropped still counts, with nearly 1 MB.
+        rows(&admin, &format!("ALTER DATABASE shop SET flaredb.max_database_size = '{megabytes}MB'")).await;
         rows(&tenant, "CREATE TABLE t (n int, body text)").await;
         let insert = "INSERT INTO t SELECT generate_series(1, 12000)";
         wait::until("there is room", LIMIT, || async { Ok(tenant.batch_execute(insert).await?) }).await;
