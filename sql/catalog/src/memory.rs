@@ -81,8 +81,9 @@ fn tree_bytes(text: &str) -> usize {
 pub(crate) fn object_bytes(object: &ObjectDescriptor) -> usize {
     let has_trees =
         object.kind.has_sql_definition() && !matches!(object.kind, ObjectKind::Note | ObjectKind::Extension);
-    let parsed = object.statements.iter().filter(|text| has_trees && !text.starts_with("COMMENT"));
-    let trees: usize = parsed.map(|text| tree_bytes(text)).sum();
+    // Of a comment, the definition keeps only a copy of the text.
+    let derived_bytes = |text: &String| if text.starts_with("COMMENT") { text.len() } else { tree_bytes(text) };
+    let trees: usize = object.statements.iter().filter(|_| has_trees).map(derived_bytes).sum();
 
     let texts = [&object.statements, &object.path, &object.others].into_iter().flatten();
     let text_bytes: usize = texts.map(|text| size_of::<String>() + text.len()).sum();

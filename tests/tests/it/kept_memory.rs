@@ -144,7 +144,7 @@ async fn a_catalog_ends_at_the_limit_and_still_opens_below_a_lower_one() {
     let (mut cluster, admin) = start("8MB").await;
     let tenant = connect_shop(&cluster.nodes()[0]).await;
     let view_count = count_until_refused(&tenant, commented_view, 20).await;
-    assert!(view_count >= 5, "{view_count} views");
+    assert!(view_count >= 4, "{view_count} views");
     assert!(counted_mib(&admin).await >= 3);
     rows(&admin, "ALTER DATABASE shop SET flaredb.memory_limit = '2MB'").await;
 

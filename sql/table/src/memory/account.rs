@@ -80,6 +80,8 @@ pub struct Account {
     frees: AtomicBool,
     /// The process's memory use without the transaction, in bytes; 0 while the transaction uses little memory.
     baseline_bytes: AtomicU64,
+    /// The same without all of the group's transactions and charges, when the transaction became large.
+    group_baseline_bytes: AtomicU64,
 }
 
 impl Account {
@@ -139,12 +141,18 @@ impl Account {
         }
     }
 
-    /// Charges what the session's task has allocated between the checks of its statements, such as savepoints.
-    fn settle(&self, is_in_transaction: bool) {
+    /// Charges what the session's task has allocated and no check has seen, such as savepoints.
+    fn add_task(&self) {
         let Some(session) = &self.session else { return };
         let bytes = session.take_unsettled();
         self.grow(if self.hands_off.load(Relaxed) { bytes.min(0) } else { bytes });
         CHARGED_USAGE.set(ThreadUsage::now());
+    }
+
+    /// Brings the account and the group's share of it up to date between two statements.
+    fn settle(&self, is_in_transaction: bool) {
+        let Some(session) = &self.session else { return };
+        self.add_task();
         if CHARGED_STACK_ADDRESS.get().is_some() {
             self.grow(stack_growth());
         }
@@ -195,6 +203,9 @@ impl Account {
     /// Fails with 53200 if allocating `more` bytes would exceed a limit of the process or of the group. Never waits for
     /// memory, and is cheap unless the transaction has grown.
     pub fn check(&self, more: usize) -> SqlResult<()> {
+        if !self.hands_off.load(Relaxed) {
+            self.add_task();
+        }
         if !self.has_grown_by_a_step(more) {
             return Ok(());
         }
@@ -252,14 +263,30 @@ impl Account {
 
         // Pages that are free but resident could be filled without any growth of the process.
         let baseline = self.baseline_bytes.load(Relaxed);
-        if baseline == 0 && session.group.limit().is_some() {
+        let is_first = baseline == 0;
+        if is_first && session.group.limit().is_some() {
             meter.release_free_pages();
         }
 
         let used = meter.pressure(0).1 as u64;
-        let baseline = if baseline == 0 { used.saturating_sub(net_bytes) } else { baseline.min(used) }.max(1);
+        let baseline = if is_first { used.saturating_sub(net_bytes) } else { baseline.min(used) }.max(1);
         self.baseline_bytes.store(baseline, Relaxed);
-        net_bytes.min(used.saturating_sub(baseline))
+        let grown = used.saturating_sub(baseline);
+
+        // What the group's other sessions free meanwhile must not hide this one's growth.
+        let of_others = session.group.unspillable_bytes().saturating_sub(self.group_bytes.load(Relaxed));
+        let rest = used.saturating_sub(of_others);
+        if is_first {
+            self.group_baseline_bytes.store(rest.saturating_sub(net_bytes), Relaxed);
+        }
+        let grown_beside_others = |rest: u64| rest.saturating_sub(self.group_baseline_bytes.load(Relaxed));
+        if grown_beside_others(rest).min(net_bytes) <= grown + LARGE_BYTES as u64 {
+            return net_bytes.min(grown);
+        }
+
+        meter.release_free_pages();
+        let rest = (meter.pressure(0).1 as u64).saturating_sub(of_others);
+        net_bytes.min(grown.max(grown_beside_others(rest)))
     }
 
     /// Returns the transaction's group if it must give up memory for another group, and this transaction holds much.

@@ -80,7 +80,12 @@ impl GroupMemory {
 
     /// Returns the memory of the group's transactions, operators and charges.
     pub fn used_bytes(&self) -> u64 {
-        self.transaction_bytes.load(Relaxed) + self.operator_bytes.load(Relaxed) + self.charged_bytes() as u64
+        self.unspillable_bytes() + self.operator_bytes.load(Relaxed)
+    }
+
+    /// Returns the memory of the group's transactions and charges.
+    pub(super) fn unspillable_bytes(&self) -> u64 {
+        self.transaction_bytes.load(Relaxed) + self.charged_bytes() as u64
     }
 
     /// Returns the sum of the group's [`super::MemoryCharge`]s.
