@@ -1,5 +1,7 @@
 //! Snap rounding (Hobby, 1999): each edge is led through the centre of each cell that it passes and that has a vertex
 //! or a crossing. After that, edges meet only at their ends.
+//!
+//! If no edges cross, none has to move, and each is only cut at the vertices that lie on it.
 
 use super::{
     Edge, Point,
@@ -11,14 +13,21 @@ use crate::{Result, check_position_count, interrupt};
 /// Returns the pieces of the edges. Fails if there are millions of crossings.
 pub(super) fn snap_round(edges: Vec<Edge>) -> Result<Vec<Edge>> {
     let edges = SegmentTree::new(edges, |edge| Extent::of(edge.start, edge.end));
-    let cells = SegmentTree::new(occupied_cells(&edges)?, |cell| Extent::of(*cell, *cell));
+    let mut cells = crossings(&edges)?;
+    let is_on_route = if cells.is_empty() { lies_on } else { passes };
+
+    interrupt::allocate((cells.len() + 2 * edges.items.len()) * size_of::<Point>());
+    cells.extend(edges.items.iter().flat_map(|edge| [edge.start, edge.end]));
+    cells.sort_unstable();
+    cells.dedup();
+    let cells = SegmentTree::new(cells, |cell| Extent::of(*cell, *cell));
 
     let mut pieces = Vec::new();
     let mut route = Vec::new();
     for edge in &edges.items {
         route.clear();
         cells.each_near(edge.start, edge.end, 0, &mut |cell| {
-            if passes(edge, *cell) {
+            if is_on_route(edge, *cell) {
                 route.push(*cell);
             }
         });
@@ -33,22 +42,17 @@ pub(super) fn snap_round(edges: Vec<Edge>) -> Result<Vec<Edge>> {
     Ok(pieces)
 }
 
-/// Returns the distinct cells of the edges' ends and crossings.
-fn occupied_cells(edges: &SegmentTree<Edge>) -> Result<Vec<Point>> {
+/// Returns the cell of each crossing.
+fn crossings(edges: &SegmentTree<Edge>) -> Result<Vec<Point>> {
     let mut cells = Vec::new();
     for (at, edge) in edges.items.iter().enumerate() {
-        interrupt::push(&mut cells, edge.start);
-        interrupt::push(&mut cells, edge.end);
         edges.each_near(edge.start, edge.end, at + 1, &mut |other| {
             if let Some(cell) = crossing(edge, other) {
                 interrupt::push(&mut cells, cell);
             }
         });
-        check_position_count("noding", (cells.len() - 2 * (at + 1)) as f64)?;
+        check_position_count("noding", cells.len() as f64)?;
     }
-
-    cells.sort_unstable();
-    cells.dedup();
     Ok(cells)
 }
 
@@ -72,6 +76,10 @@ fn rounded_share(length: i64, part: i128, whole: i128) -> i64 {
     let estimate = (length as f64 * (part as f64 / whole as f64)) as i64;
     let remainder = i128::from(length).wrapping_mul(part).wrapping_sub(i128::from(estimate).wrapping_mul(whole));
     estimate + (2 * remainder + whole).div_euclid(2 * whole) as i64
+}
+
+fn lies_on(edge: &Edge, vertex: Point) -> bool {
+    turn(edge.start, edge.end, vertex) == 0 && (edge.start..=edge.end).contains(&vertex)
 }
 
 /// Returns whether an edge passes through a cell, which has its lower and its left side and lacks the other two.

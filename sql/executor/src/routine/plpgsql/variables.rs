@@ -42,15 +42,18 @@ fn to_array_element(value: Value) -> Option<Value> {
 }
 
 /// Appends `elements` to an array of one dimension. Returns `false`, and leaves both as they are, if the array has
-/// another form or would end beyond the highest subscript.
-fn append_elements(array: &mut Array<Value>, elements: &mut Vec<Option<Value>>) -> bool {
-    let [ArrayDim { len, lower }] = &mut array.dims[..] else { return false };
+/// another form or would end beyond the highest subscript. Fails with 53200 if there is no memory for it to grow.
+fn append_elements(array: &mut Array<Value>, elements: &mut Vec<Option<Value>>) -> Result<bool> {
+    let [ArrayDim { len, lower }] = &mut array.dims[..] else { return Ok(false) };
     let new_len = i32::try_from(elements.len()).ok().and_then(|count| len.checked_add(count));
-    let Some(new_len) = new_len.filter(|new_len| lower.checked_add(*new_len).is_some()) else { return false };
+    let Some(new_len) = new_len.filter(|new_len| lower.checked_add(*new_len).is_some()) else { return Ok(false) };
 
+    if new_len as usize > array.values.capacity() {
+        pg::interrupt::allocate((new_len as usize).max(2 * array.values.len()) * size_of::<Value>())?;
+    }
     *len = new_len;
     array.values.append(elements);
-    true
+    Ok(true)
 }
 
 /// Returns the position in `array.values` of the element at `subscripts`; `None` if the array has no such element.
@@ -252,7 +255,7 @@ impl FunctionCall<'_, '_> {
         if let Value::Array(array) = &mut self.variable_values[id]
             && let Value::Array(tail) = &mut tail
             && tail.dims.len() <= 1
-            && append_elements(array, &mut tail.values)
+            && append_elements(array, &mut tail.values)?
         {
             return Ok(());
         }
