@@ -377,8 +377,7 @@ impl<'a> Runtime<'a> {
 
     /// Returns the text of a value as the content of an XML element.
     pub fn xml_content(&self, oid: u32, value: &Value) -> Result<String> {
-        let (oid, value) = kernel::to_printable(oid, value, self);
-        rupg_func::xml_value(oid, &value, true, self)
+        crate::eval::xml::xml_text(oid, value, true, self)
     }
 
     /// Calls a function that an extension implements natively. Returns `None` for any other function.

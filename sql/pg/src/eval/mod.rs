@@ -35,7 +35,7 @@ mod subscript;
 pub mod support;
 #[cfg(test)]
 mod tests;
-mod xml;
+pub(crate) mod xml;
 
 use std::{
     fmt,

@@ -58,17 +58,38 @@ impl Compiler<'_> {
     }
 }
 
+/// Returns the text of a non-NULL value in XML. That of an attribute, for which `is_content` is false, is not yet escaped.
+pub(crate) fn xml_text(type_oid: u32, value: &Value, is_content: bool, runtime: &Runtime<'_>) -> Result<String> {
+    // Each level of these doubles the quotes within it, which only our own output bounds.
+    let has_quotes = |value: &Value| matches!(value, Value::Record(_) | Value::Range(_) | Value::Multirange(_));
+
+    let (type_oid, value) = kernel::to_printable(type_oid, value, runtime);
+    match &*value {
+        Value::Array(array) if array.values.iter().flatten().next().is_some_and(has_quotes) => {
+            let element_type = tree::element_type(tree::base_type(type_oid));
+            let elements = array.values.iter().flatten().map(|element| xml_text(element_type, element, true, runtime));
+            let elements = elements.collect::<Result<Vec<_>>>()?;
+            interrupt::allocate(2 * elements.iter().map(String::len).sum::<usize>())?;
+            Ok(elements.iter().flat_map(|text| ["<element>", text, "</element>"]).collect())
+        }
+        value if has_quotes(value) => {
+            let mut text = Vec::new();
+            kernel::output(type_oid, value, runtime, &mut text)?;
+            interrupt::allocate(text.len())?;
+            xml_text(oid::TEXT, &Value::text(String::from_utf8_lossy(&text)), is_content, runtime)
+        }
+        value => {
+            interrupt::allocate(if type_oid == oid::XML { 2 * value_bytes(value) } else { escaped_bytes(value) })?;
+            rupg_func::xml_value(type_oid, value, is_content, runtime)
+        }
+    }
+}
+
 /// Computes XMLELEMENT or XMLFOREST, which leave out NULL operands.
 fn build_elements(call: &XmlExpr, named: &[Value], contents: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
     let markup = |expr: &Expr, value: &Value, is_content: bool| {
-        interrupt::allocate(if expr.ty == oid::XML && is_content {
-            3 * value_bytes(value)
-        } else {
-            escaped_bytes(value)
-        })?;
         kernel::register_type(expr.ty);
-        let (type_oid, value) = kernel::to_printable(expr.ty, value, runtime);
-        rupg_func::xml_value(type_oid, &value, is_content, runtime)
+        xml_text(expr.ty, value, is_content, runtime)
     };
 
     let named = call.named.iter().zip(named).filter(|(_, value)| !value.is_null());

@@ -469,7 +469,7 @@ fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         }
 
         let mut out = Vec::new();
-        rupg_func::output(field_type, &value, call.session, &mut out)?;
+        crate::kernel::output(field_type, &value, call.session, &mut out)?;
         pairs.add(name, Some(String::from_utf8_lossy(&out).into_owned()))?;
     }
     pairs.to_value()

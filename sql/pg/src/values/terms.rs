@@ -64,7 +64,7 @@ fn truncated_term(parts: &[&[u8]]) -> Vec<u8> {
 pub fn of(type_oid: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     Ok(match value {
         Value::Text(text) if type_oid == oid::JSONB => json_terms(Document::parse(text.as_str())?.root())?,
-        Value::Text(text) => trigrams(text),
+        Value::Text(text) => trigrams(text)?,
         Value::TsVector(lexemes) => lexemes.iter().map(|lexeme| truncated_term(&[lexeme.word.as_bytes()])).collect(),
         Value::Array(array) => {
             let element = crate::tree::element_type(type_oid);
@@ -113,7 +113,7 @@ pub fn search(subject: u32, operator: &str, operand: &Value) -> Option<TermQuery
         }
         // Trigrams consist only of letters and digits, so none contains a LIKE wildcard. Any matching text therefore
         // contains every trigram of the pattern.
-        ("~~" | "~~*" | "=", Value::Text(pattern)) if is_text => TermQuery::All(each(trigrams(pattern))),
+        ("~~" | "~~*" | "=", Value::Text(pattern)) if is_text => TermQuery::All(each(trigrams(pattern).ok()?)),
         _ => return None,
     })
 }
@@ -165,13 +165,21 @@ fn json_terms(root: Node<'_>) -> Result<BTreeSet<Vec<u8>>> {
     Ok(terms)
 }
 
-fn trigrams(text: &str) -> BTreeSet<Vec<u8>> {
+fn trigrams(text: &str) -> Result<BTreeSet<Vec<u8>>> {
     // Normalise two quirks of lower-casing: Greek has two small sigmas, and a dotted capital I yields a separate
     // combining dot.
     let letters = text.chars().flat_map(char::to_lowercase).filter(|letter| *letter != '\u{307}');
-    let letters: Vec<char> = letters.map(|letter| if letter == 'ς' { 'σ' } else { letter }).collect();
-    let runs = letters.windows(3).filter(|run| run.iter().all(|letter| letter.is_alphanumeric()));
-    runs.map(|run| String::from_iter(run).into_bytes()).collect()
+
+    let mut trigrams = BTreeSet::new();
+    let mut run = [' '; 3];
+    for letter in letters {
+        interrupt::step(8)?;
+        run = [run[1], run[2], if letter == 'ς' { 'σ' } else { letter }];
+        if run.iter().all(|letter| letter.is_alphanumeric()) {
+            trigrams.insert(String::from_iter(run).into_bytes());
+        }
+    }
+    Ok(trigrams)
 }
 
 /// Converts the `tsquery` subtree rooted at `items[at]` to an index search. The items are in prefix order, with an
