@@ -32,7 +32,6 @@ use crate::{
     native::{self, patterns},
     node::{Expr, ExprKind, Func, FuncForm, SqlValue},
     oids::{FIRST_USER, OWN_FUNCTIONS},
-    parse::regex_locale,
 };
 
 /// How FlareDB implements a built-in function in place of the rupg library's version.
@@ -55,8 +54,6 @@ enum Implementation {
     Partial(fn(&[Value]) -> Result<Option<Value>>),
     /// ILIKE, or a function that takes a regular expression. Its body in [`patterns`] needs the rules of the collation.
     Pattern,
-    /// A function that takes a `jsonpath`, whose regular expressions [`regex_locale`] adapts to non-ASCII text.
-    JsonPath,
     /// Matches a text against an array of patterns (`ANY` or `ALL`). Implemented by [`patterns::match_array`].
     MatchArray,
     /// Runs a FlareDB function that receives the argument values, their types and the session's settings.
@@ -222,7 +219,6 @@ fn replacement(function: u32) -> Option<Implementation> {
                 .find(|candidate| candidate.0 == function)
                 .map(|_| Implementation::SessionRecords)
         })
-        .or_else(|| regex_locale::takes_jsonpath(function).then_some(Implementation::JsonPath))
 }
 
 /// Returns whether the built-in function with this oid matches a pattern by the cases or the classes of letters.
@@ -539,9 +535,6 @@ pub(crate) fn call(
                 _ => collator.initcap(text)?,
             })
         }
-        Some(Implementation::JsonPath) => {
-            return call_native(oid, call, &regex_locale::expand_jsonpath_arguments(arguments)?);
-        }
         Some(Implementation::Set(run)) => return run(arguments),
         Some(Implementation::SessionSet(run)) => return run(arguments, around.host),
         Some(Implementation::SessionRecords) => return record_functions::call(oid, arguments, around.host),
@@ -591,7 +584,6 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
         | Implementation::SessionRecords
         | Implementation::Partial(_)
         | Implementation::Pattern
-        | Implementation::JsonPath
         | Implementation::MatchArray
         | Implementation::Called(_)
         | Implementation::Regression

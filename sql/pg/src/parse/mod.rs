@@ -14,7 +14,6 @@ pub mod nesting;
 pub mod parsed;
 pub(crate) mod passwords;
 pub mod past_clause;
-pub(crate) mod regex_locale;
 pub mod settings;
 pub(crate) mod subject;
 pub(crate) mod tokens;
