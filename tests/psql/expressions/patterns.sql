@@ -11,6 +11,7 @@ SELECT regexp_replace('a1éb22c333', '(\D)(\d+)', '[\2\1|\&|\\|\x]', 2, 2), rege
        regexp_split_to_array(' a  b', '\s*'), substring('foobar' SIMILAR '%#"o_b#"%' ESCAPE '#');
 SELECT 'Éé' ~* '^(é)\1$' AS folded, 'Éé' COLLATE "C" ~* '^(é)\1$' AS c, 'É'::name ~* 'é' AS name,
        '٣' ~ '\w' AS libc, '٣' COLLATE pg_c_utf8 ~ '\w' AS builtin, '٣' COLLATE "und-x-icu" ~ '\d' AS icu;
+SELECT substring('é' COLLATE "C" FROM '\w') AS regex, substring('é' COLLATE "C" SIMILAR '[[:alpha:]]' ESCAPE '#') AS similar;
 SELECT '$ ? (@ like_regex "^É.b" flag "is")'::jsonpath AS path \gset
 SELECT jsonb_path_exists('"é\nb"', :'path');
 SELECT 'a' ~ 'a{2,1}';
@@ -26,6 +27,7 @@ SELECT length(regexp_replace(repeat('<b>x</b> ', 20000), '<.*?>', '', 'g')) AS t
 
 -- The parser that reads a pattern also bounds it.
 SELECT repeat('(', 500000) || 'a' || repeat(')', 500000) AS deep \gset
+SELECT ('$ ? (@ like_regex "' || :'deep' || '")')::jsonpath;
 SELECT 'a' ~ ('(?#[)' || :'deep');
 SELECT 'a' ~ ('(?x)' || repeat(E'(#)\n', 500000) || 'a' || repeat(')', 500000));
 SELECT regexp_match(repeat('a', 200000), repeat('(a)', 200000));

@@ -239,6 +239,13 @@ pub(crate) fn changes_case(call: &Func) -> bool {
     ILIKE.contains(&oid) || matches!(replacement(oid), Some(Implementation::Text(_)))
 }
 
+/// Returns whether a call is what [`replace_calls`] makes of `substring(text SIMILAR pattern ESCAPE escape)`.
+pub(crate) fn is_substring_similar(call: &Func) -> bool {
+    let is_converted =
+        |pattern: &Expr| matches!(&pattern.kind, ExprKind::Func(inner) if inner.oid == SIMILAR_TO_ESCAPE);
+    original_oid(call.oid) == SUBSTRING_REGEX && call.args.get(1).is_some_and(is_converted)
+}
+
 /// If the call matches a text against an array of patterns, returns the oid of the operator's function.
 pub(crate) fn array_match_function(call: &Func) -> Option<u32> {
     call.args.get(2).filter(|_| call.oid == OWN_FUNCTIONS + MATCH_ARRAY)?.as_const()?.as_oid()

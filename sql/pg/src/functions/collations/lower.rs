@@ -301,9 +301,14 @@ impl CollatedOperation<'_> {
             _ => {}
         }
 
-        let Some(collation) = self.inputs.collation().filter(|_| overrides::uses_collation(call.oid)) else {
+        let Some(mut collation) = self.inputs.collation().filter(|_| overrides::uses_collation(call.oid)) else {
             return Ok(());
         };
+        // In PostgreSQL that function has a parsed body, in which the database's collation is fixed.
+        if overrides::is_substring_similar(call) {
+            collation = self.catalog.default_collation().rules;
+        }
+
         let case_collator = if overrides::changes_case(call) {
             let special = collation.collator.filter(|candidate| candidate.has_special_casing());
             let is_by_provider = matches!(builtin_name(call.oid), "initcap" | "casefold");
