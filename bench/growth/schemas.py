@@ -42,6 +42,13 @@ def views(count: int) -> list[str]:
     return ["CREATE VIEW v0 AS SELECT id, a FROM t", *each(count, "CREATE VIEW v# AS SELECT id, a + 1 a FROM v#-")]
 
 
+def functions(count: int) -> list[str]:
+    return [
+        "CREATE FUNCTION f0(a int) RETURNS int RETURN a",
+        *each(count, "CREATE FUNCTION f#(a int) RETURNS int RETURN f#-(a) + 1"),
+    ]
+
+
 def enum(count: int) -> str:
     return "CREATE TYPE e AS ENUM (" + chain(count, "'l#'") + ")"
 
@@ -77,6 +84,7 @@ COLUMNS = [
         lambda _: "ALTER TABLE x RENAME a TO b",
         lambda n: wide(n, "c# int DEFAULT # CHECK (c# > a)"),
     ),
+    change("view of a wide table", 150, lambda _: ["CREATE VIEW v AS SELECT * FROM x", "SELECT * FROM v"], wide),
     change("comments on columns", 20, lambda n: each(n, "COMMENT ON COLUMN x.c# IS 'column #'"), wide),
     change("INSERT with defaults", 100, lambda _: FILL, lambda n: wide(n, "c# int DEFAULT #")),
     Shape("UPDATE of all columns", 100, lambda n: f"UPDATE x SET {chain(n, 'c# = a + #')}", lambda n: [wide(n), FILL]),
@@ -90,6 +98,12 @@ PARTS = [
     change("indexes on columns", 8, lambda n: each(n, "CREATE INDEX ON x (c#)"), wide),
     change("indexes on expressions", 6, lambda n: each(n, "CREATE INDEX ON x ((a + #))"), lambda _: TABLE),
     change("partial indexes", 6, lambda n: each(n, "CREATE INDEX ON x (id) WHERE a = #"), lambda _: TABLE),
+    change(
+        "DROP INDEX statements",
+        6,
+        lambda n: each(n, "DROP INDEX i#"),
+        lambda n: [TABLE, *each(n, "CREATE INDEX i# ON x ((a + #))")],
+    ),
     change("INSERT with indexes", 6, lambda _: FILL, lambda n: [TABLE, *each(n, "CREATE INDEX ON x ((a + #))")]),
     Shape(
         "SELECT with indexes",
@@ -118,6 +132,12 @@ PARTS = [
     change("triggers", 20, triggers),
     Shape("UPDATE with BEFORE triggers", 20, lambda _: UPDATE, lambda n: transaction(*triggers(n))),
     Shape("UPDATE with AFTER triggers", 20, lambda _: UPDATE, lambda n: transaction(*triggers(n, "AFTER"))),
+    change(
+        "rules",
+        8,
+        lambda n: each(n, "CREATE RULE r# AS ON INSERT TO x WHERE new.a = # DO ALSO DELETE FROM x WHERE id = #"),
+        lambda _: TABLE,
+    ),
     change("policies", 15, lambda n: each(n, "CREATE POLICY p# ON x USING (a = #)"), lambda _: TABLE),
     Shape(
         "SELECT with policies",
@@ -157,6 +177,7 @@ OBJECTS = [
     change(
         "functions in a transaction", 50, lambda n: transaction(*each(n, "CREATE FUNCTION f#() RETURNS int RETURN #"))
     ),
+    change("functions on functions", 8, lambda n: [*functions(n), f"SELECT f{n}(1)"]),
     change("DROP CASCADE", 30, lambda _: "DROP SCHEMA shape CASCADE", lambda n: transaction(*tables(n))),
     change("TRUNCATE of tables", 20, lambda n: f"TRUNCATE {chain(n, 'x#')}", lambda n: transaction(*tables(n))),
     change(

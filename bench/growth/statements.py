@@ -139,6 +139,12 @@ RELATIONS = [
 
 WRITES = [
     change("INSERT of rows", 500, lambda n: f"INSERT INTO x VALUES {chain(n, '(#, #)')} RETURNING a", lambda _: TABLE),
+    change(
+        "INSERT of defaults",
+        300,
+        lambda n: f"INSERT INTO y VALUES {chain(n, '(DEFAULT, #)')}",
+        lambda _: "CREATE TABLE y (id serial PRIMARY KEY, a int)",
+    ),
     Shape(
         "upsert of rows",
         300,

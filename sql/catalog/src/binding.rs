@@ -355,21 +355,21 @@ impl CatalogSnapshot {
         self.ids_named_beside(table, &[], &BTreeSet::new())
     }
 
-    /// Like [`Self::ids_named_by`], for a table that had the descriptor `old` before a statement. If it has only gained
-    /// columns, checks or indexes, the texts of `old` are not analysed again.
+    /// Like [`Self::ids_named_by`], for a table that had the descriptor `old` before a statement. The texts of `old` are
+    /// not analysed again, unless its columns have changed, or it has lost a text that may have named something.
     pub fn ids_named_since(&self, old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<BTreeSet<u32>> {
         let mut copy = old.clone();
         let old_texts = copy.texts_mut();
         let old_texts = BTreeSet::from_iter(old_texts.iter().map(|(kind, text)| (*kind, text.as_str())));
 
         let conditions = BTreeSet::from_iter(table.checks.iter().map(|check| &check.expr));
-        let has_only_gained = table.columns.starts_with(&old.columns)
-            && table.expression_indexes.starts_with(&old.expression_indexes)
+        let has_only_gained = table.expression_indexes.starts_with(&old.expression_indexes)
             && old.checks.iter().all(|check| conditions.contains(&check.expr))
             && (&old.family.partition, &old.family.partitioned_by)
                 == (&table.family.partition, &table.family.partitioned_by)
             && old.ttl_expression() == table.ttl_expression();
-        if !has_only_gained {
+        let keeps_named_ids = has_only_gained || old.named_ids().next().is_none();
+        if !keeps_named_ids || !table.columns.starts_with(&old.columns) {
             return self.ids_named_by(table);
         }
 
@@ -378,14 +378,15 @@ impl CatalogSnapshot {
         Ok(ids)
     }
 
-    /// Like [`Self::ids_named_by`], without the table's first indexes `known_indexes`, and without `known_texts`.
+    /// Like [`Self::ids_named_by`], without `known_indexes` and `known_texts`.
     fn ids_named_beside(
         &self,
         table: &TableDescriptor,
         known_indexes: &[ExpressionIndex],
         known_texts: &BTreeSet<(TextKind, &str)>,
     ) -> SqlResult<BTreeSet<u32>> {
-        let new_indexes = &table.expression_indexes[known_indexes.len()..];
+        let new_indexes =
+            Vec::from_iter(table.expression_indexes.iter().filter(|index| !known_indexes.contains(index)));
         let mut copy = table.clone();
         let mut texts = copy.texts_mut();
         // The keys and the predicate of an index are also texts of their own.

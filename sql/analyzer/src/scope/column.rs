@@ -195,8 +195,8 @@ impl Analyzer<'_> {
         let Some(relation) = self.relation_of(row) else { return Ok(None) };
         let former = FORMER_COLUMNS.iter().find(|(table, former, _)| (*table, *former) == (relation.oid, name));
         let name = former.map_or(name, |(.., current)| current);
-        let positions = (0..relation.columns.len()).filter(|column| relation.column_name(*column) == Some(name));
-        if let Some(column) = only_column(positions, name, at)? {
+        let positions = self.outer_level(row.levels_up).column_indexes.positions(row.relation, relation, name);
+        if let Some(column) = only_column(positions.into_iter(), name, at)? {
             return Ok(Some(relation.columns[column].reference(Var { attnum: column as i16 + 1, ..row }).at(at)));
         }
 

@@ -5,6 +5,7 @@
 //! range table. The root level holds what surrounds a statement, such as OLD and NEW of a rule.
 
 mod column;
+mod column_index;
 mod row;
 mod suggestion;
 
@@ -42,6 +43,7 @@ pub(crate) struct Level {
     pub query: Query,
     /// The name space.
     pub names: Vec<Item>,
+    column_indexes: column_index::ColumnIndexes,
     /// The aliases of all joins so far, also those that are hidden.
     pub join_aliases: Vec<String>,
     /// The clause that is being analysed.

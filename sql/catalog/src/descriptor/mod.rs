@@ -573,16 +573,15 @@ impl TableDescriptor {
     }
     /// Returns true if the table has a constraint with this name.
     pub fn has_constraint(&self, name: &str) -> bool {
-        self.constraint_names().any(|candidate| candidate == name)
+        self.names_beside_not_nulls().any(|candidate| candidate == name) || self.not_null_named(name).is_some()
     }
-    /// Returns the names of the table's constraints.
-    fn constraint_names(&self) -> impl Iterator<Item = &String> {
+    /// Returns the names of the table's constraints, apart from those of NOT NULL.
+    fn names_beside_not_nulls(&self) -> impl Iterator<Item = &String> {
         (self.primary_key.iter())
             .chain(self.indexes.iter().filter(|index| index.constraint).map(|index| &index.name))
             .chain(self.exclusions().map(|(index, _)| &index.name))
             .chain(self.checks.iter().map(|check| &check.name))
             .chain(self.foreign_keys.iter().map(|key| &key.name))
-            .chain(self.not_nulls().map(|constraint| constraint.name))
     }
     /// Returns the id and the `public` (fully built) flag of each secondary index that stores entries.
     pub fn stored_indexes(&self) -> impl Iterator<Item = (u32, bool)> {

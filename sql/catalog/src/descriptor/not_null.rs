@@ -57,6 +57,9 @@ impl TableDescriptor {
 
     /// Returns the NOT NULL constraint with this name.
     pub fn not_null_named(&self, name: &str) -> Option<NotNull<'_>> {
+        // The names lie together, whereas each constraint takes several look-ups.
+        let [first, last] = [0, u32::MAX].map(|column| super::annotation::key(AnnotationKind::NotNullName, column));
+        self.family.annotations.range(first..=last).find(|(_, candidate)| *candidate == name)?;
         self.not_nulls().find(|constraint| constraint.name == name)
     }
 
@@ -81,7 +84,8 @@ impl TableDescriptor {
     /// Gives each NOT NULL constraint without a name one like `table_column_not_null`. It has a number at its end if
     /// the table has a constraint of that name, or if `is_taken` says so.
     pub fn name_not_nulls(&mut self, is_taken: impl Fn(&str) -> bool) {
-        let mut names_in_use = BTreeSet::from_iter(self.constraint_names().cloned());
+        let named = self.not_nulls().map(|constraint| constraint.name);
+        let mut names_in_use = BTreeSet::from_iter(self.names_beside_not_nulls().chain(named).cloned());
         for at in self.unnamed_not_nulls() {
             let labels = std::iter::once("not_null".to_owned()).chain((1..u32::MAX).map(|n| format!("not_null{n}")));
             let mut names = labels.map(|label| make_object_name([&self.name, &self.columns[at].name], &label));
