@@ -1,4 +1,5 @@
--- The rows of a scan of a whole system table are kept for the next one. They must follow each change.
+-- The rows of a large scan of a system table are kept for the next one. They must follow each change.
+DO $$BEGIN FOR i IN 1..10 LOOP EXECUTE format('CREATE TABLE filler%s ()', i); END LOOP; END$$;
 PREPARE listed AS SELECT string_agg(relname || ' ' || relnatts || ' ' || (relacl IS NOT NULL), ', ' ORDER BY relname) AS tables
 FROM pg_class WHERE relname || '' LIKE 'kept%';
 CREATE TABLE kept_a (a int);

@@ -1,4 +1,4 @@
-//! The rows that recent scans of whole system tables have built. Pure logic, without I/O.
+//! The rows that recent large scans of system tables have built. Pure logic, without I/O.
 //!
 //! Tools and migrations ask the same questions many times while nothing changes. The rows follow from a session's
 //! snapshot alone, with its user and search path, so they are kept by that snapshot's address.
@@ -15,8 +15,8 @@ const MAX_BYTES: usize = 12 << 20;
 /// The most batches that a node keeps. Each new one looks at all others.
 const MAX_BATCHES: usize = 256;
 
-/// The address of a snapshot, the name of a system table, and the number of a batch in a scan of all its rows.
-type Key = (usize, &'static str, usize);
+/// The address of a snapshot, the name of a system table, and the ids of the descriptors whose rows are in a batch.
+type Key = (usize, &'static str, Vec<u32>);
 
 struct Entry {
     /// Keeps the snapshot's address from being reused.
@@ -55,14 +55,14 @@ fn bytes_of(entries: &[(Key, Entry)]) -> usize {
     entries.iter().map(|(_, entry)| entry.bytes).sum()
 }
 
-/// Returns the batch `number` of a scan of the whole system table `name`. Unless it is kept, `build` makes it.
+/// Returns the rows that the descriptors `ids` have in the system table `name`. Unless they are kept, `build` makes them.
 pub fn get_or_build(
     snapshot: &Arc<CatalogSnapshot>,
     name: &'static str,
-    number: usize,
+    ids: &[u32],
     build: impl FnOnce() -> SqlResult<SystemTable>,
 ) -> SqlResult<Arc<SystemTable>> {
-    let key = (Arc::as_ptr(snapshot).addr(), name, number);
+    let key = (Arc::as_ptr(snapshot).addr(), name, ids.to_vec());
     if let Some(entry) = BATCHES.lock().entries.get(&key) {
         return Ok(Arc::clone(&entry.rows));
     }

@@ -1,6 +1,6 @@
 //! What the system tables show of user-defined objects: their comments, and the numbers of their columns.
 
-use std::sync::LazyLock;
+use std::{collections::BTreeMap, sync::LazyLock};
 
 use analyzer::ddl::comment::CommentTarget;
 use catalog::{
@@ -52,12 +52,18 @@ pub static BUILTIN_DESCRIPTIONS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
 
 /// Returns the comment on a built-in object. `class` optionally restricts the search to one system table.
 pub fn builtin_description(object: u32, class: Option<u32>, column: i64) -> Option<String> {
-    let is_it = |row: &&Vec<Value>| {
-        row[0] == Value::Oid(object)
-            && class.is_none_or(|class| row[1] == Value::Oid(class))
-            && row[2].as_i64() == Some(column)
-    };
-    match BUILTIN_DESCRIPTIONS.iter().find(is_it)?.get(3)? {
+    static POSITIONS_BY_OBJECT: LazyLock<BTreeMap<Option<u32>, Vec<usize>>> = LazyLock::new(|| {
+        let mut positions = BTreeMap::<_, Vec<usize>>::new();
+        for (at, row) in BUILTIN_DESCRIPTIONS.iter().enumerate() {
+            positions.entry(row[0].as_oid()).or_default().push(at);
+        }
+        positions
+    });
+
+    let mut rows = POSITIONS_BY_OBJECT.get(&Some(object))?.iter().map(|at| &BUILTIN_DESCRIPTIONS[*at]);
+    let is_it =
+        |row: &&Vec<Value>| class.is_none_or(|class| row[1] == Value::Oid(class)) && row[2].as_i64() == Some(column);
+    match rows.find(is_it)?.get(3)? {
         Value::Text(text) => Some(text.clone()),
         _ => None,
     }

@@ -5,9 +5,9 @@
 //!        └─ index ───▶ built-in rows, which the process builds once
 //! ```
 //!
-//! Rows are built when a scan asks for them, with its session's search path, and those of a key end with the scan. A
-//! scan without keys streams, and leaves its batches for the next one ([`recent_batches`]). A scan that starts again
-//! keeps its batches, as far as the memory pool allows.
+//! Rows are built when a scan asks for them, with its session's search path. A large scan streams, and leaves its
+//! batches for the next one ([`recent_batches`]). A scan that starts again keeps its batches, as far as the memory pool
+//! allows.
 
 mod lookup;
 mod selection;
@@ -30,6 +30,8 @@ use crate::{access::privileges, reader::StoredData};
 
 /// The number of descriptors whose rows are built together.
 const BATCH_DESCRIPTORS: usize = 128;
+/// The rows of a lookup of at least this many descriptors are kept for later scans. Smaller ones would only displace them.
+const LARGE_SCAN_DESCRIPTORS: usize = 8;
 
 /// The descriptors that may have rows in a system table.
 #[derive(Clone, Copy)]
@@ -186,7 +188,7 @@ impl KeyedSource {
         RowBatch::matching(Arc::new(copy), None)
     }
 
-    /// Returns the rows of `ids`, the batch that the cursor has just passed.
+    /// Returns the rows of `ids`, a batch of the current lookup.
     fn build(&self, ids: &[u32], host: &dyn ScanHost) -> SqlResult<Arc<SystemTable>> {
         let selection = Selection { snapshot: &self.snapshot, ids };
         let build = || {
@@ -195,10 +197,8 @@ impl KeyedSource {
             SqlResult::Ok(rows)
         };
 
-        let reads_all = self.all_ids.as_ref().is_some_and(|all_ids| Arc::ptr_eq(all_ids, &self.cursor.ids));
-        let mut rows = if reads_all {
-            let number = self.cursor.next_id.div_ceil(BATCH_DESCRIPTORS);
-            recent_batches::get_or_build(&self.snapshot, self.table.name, number, build)?
+        let mut rows = if self.cursor.ids.len() >= LARGE_SCAN_DESCRIPTORS {
+            recent_batches::get_or_build(&self.snapshot, self.table.name, ids, build)?
         } else {
             Arc::new(build()?)
         };
