@@ -7,6 +7,7 @@ mod databases;
 pub mod directory;
 mod extension;
 pub mod extension_files;
+pub mod hierarchy;
 mod invalidation;
 mod kind_generations;
 pub mod links;

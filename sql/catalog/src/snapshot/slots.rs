@@ -32,6 +32,8 @@ pub(crate) struct Slot {
     pub(crate) origins: OnceLock<Arc<[ColumnOrigin]>>,
     /// For a domain: its analysed checks, with the type generation that they are valid for.
     pub(crate) checks: Mutex<Option<(u64, Arc<[DomainCheck]>)>>,
+    /// For a table with children: its hierarchy, with the generation that it is valid for.
+    pub(crate) hierarchy: Mutex<Option<(u64, Arc<super::hierarchy::Hierarchy>)>>,
 }
 
 impl fmt::Debug for Slot {
@@ -61,6 +63,7 @@ impl DefinitionCache {
             dependencies: OnceLock::new(),
             origins: OnceLock::new(),
             checks: Mutex::default(),
+            hierarchy: Mutex::default(),
         };
         self.bytes += bytes;
         self.bytes -= self.slots.insert(id, Arc::new(slot)).map_or(0, |old| old.memory.bytes);

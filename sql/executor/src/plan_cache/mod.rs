@@ -17,7 +17,7 @@ mod speculation;
 mod validity;
 
 use std::{
-    collections::BTreeMap,
+    cmp::Reverse,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -135,14 +135,16 @@ impl CachedQuery {
     /// locks a partition or child only if its plan scans it.
     pub fn tables(&self) -> &[(u32, Mode)] {
         self.tables.get_or_init(|| {
-            let mut tables = BTreeMap::new();
+            let mut tables = Vec::new();
             for &(id, mode) in &self.locks {
-                let descendants = self.catalog.visible_descendants(id);
-                for member in descendants.iter().map(|table| table.id).chain([id]) {
-                    tables.entry(member).and_modify(|entry| *entry = mode.max(*entry)).or_insert(mode);
-                }
+                let members = self.catalog.visible_descendant_ids(id).into_iter().chain([id]);
+                tables.extend(members.map(|member| (member, mode)));
             }
-            tables.into_iter().collect()
+
+            // The strongest mode of each table comes first, and stays.
+            tables.sort_by_key(|(id, mode)| (*id, Reverse(*mode)));
+            tables.dedup_by_key(|(id, _)| *id);
+            tables
         })
     }
 

@@ -126,11 +126,11 @@ fn add_relation(
 
     // Include only the partitions that the row-at-a-time plan scans. The pruned ones have no matching rows, and the
     // statement takes no table lock on them. Both engines read them in the same order.
-    let family = BTreeSet::from_iter(state.request.statement.catalog().family(relation.oid));
     let mut members = Vec::new();
+    let mut member_ids = BTreeSet::new();
     for scan in scans.iter().filter(|_| table.family.has_others_rows()) {
         let oid = scan.table.id;
-        if family.contains(&oid) && !members.contains(&oid) {
+        if state.request.catalog.is_scanned_with(&scan.table, relation.oid) && member_ids.insert(oid) {
             tables.entry(oid).or_insert_with(|| entry(&scan.table, Vec::new()));
             members.push(oid);
         }

@@ -235,7 +235,7 @@ pub(crate) fn lock_rows(
             let message = format!("cannot lock rows in materialized view \"{}\"", table.table.name);
             return Err(SqlError::new(catalog::error::SqlState::WRONG_OBJECT_TYPE, message));
         }
-        let members = relation::member_tables(state, &table.table, !table.only).collect();
+        let members = relation::member_tables(state, &table.table, !table.only).into_iter().collect();
         Ok(LockedTable { row: row_identity(table)?, members, strength, wait })
     };
     let tables = marks.into_iter().map(locked).collect::<SqlResult<Vec<_>>>()?;

@@ -24,13 +24,13 @@ const ROW_OPERATIONS: [Operation; 3] = [Operation::Insert, Operation::Update, Op
 
 /// Returns the tables that store the rows of `table`, with their OIDs. Partitions and inheritance children are included
 /// only if `descends` is true.
-pub(super) fn member_tables<'a>(
-    state: &'a PlannerState<'_>,
-    table: &'a Table,
-    descends: bool,
-) -> impl Iterator<Item = (u32, Table)> + use<'a> {
-    let all = if descends { state.request.catalog.descendants(table.id) } else { vec![table] };
-    all.into_iter().filter(|table| table.family.partitioned_by.is_none()).map(|table| (table.id, Arc::clone(table)))
+pub(super) fn member_tables(state: &PlannerState<'_>, table: &Table, descends: bool) -> Vec<(u32, Table)> {
+    let hierarchy = if descends { state.request.catalog.hierarchy(table) } else { None };
+    let all = hierarchy.as_ref().map_or(std::slice::from_ref(table), |hierarchy| &hierarchy.tables[..]);
+    all.iter()
+        .filter(|table| table.family.partitioned_by.is_none())
+        .map(|table| (table.id, Arc::clone(table)))
+        .collect()
 }
 
 /// Resolves the target of a write. Fails with 42809 for a materialized view and 0A000 for a system table.
@@ -142,22 +142,29 @@ pub(super) fn effects(state: &PlannerState<'_>, relation: &ResultRelation) -> Sq
     };
 
     let does = |operation| relation.operations.iter().any(|candidate| candidate.operation == operation);
+    let updates = does(Operation::Update);
+    let deletes = does(Operation::Delete);
     // A row that moves to another partition is deleted and inserted.
-    let may_move = does(Operation::Update) && named_table.family.partitioned_by.is_some();
+    let may_move = updates && named_table.family.partitioned_by.is_some();
     let assigned =
         Vec::from_iter(relation.updated_columns.iter().filter_map(|at| Some(&named_table.visible().nth(*at)?.1.name)));
+
+    let hierarchy = state.request.catalog.hierarchy(named_table);
+    let has_triggers = |table: u32| match &hierarchy {
+        Some(hierarchy) => hierarchy.ids_with_triggers.contains(&table),
+        None => state.request.catalog.has_triggers(table),
+    };
 
     for table in relation.tables() {
         let may_change = |at: usize| {
             may_move || assigned.contains(&&table.columns[at].name) || table.columns[at].generated.is_some()
         };
         let foreign = table.foreign_keys.iter().flat_map(|key| &key.columns);
-        let changes_keys = table.key.iter().chain(foreign).copied().chain(unique_columns(table)).any(may_change);
-        effects.queues_events |= does(Operation::Delete) && !table.family.referrers.is_empty();
-        effects.queues_events |=
-            does(Operation::Update) && changes_keys && (table.is_linked() || table.checks_new_rows());
-        effects.queues_events |= does(Operation::Update) && table.has_exclusion();
-        if !state.request.catalog.has_triggers(table.id) && !table.family.callable.has_session_expression() {
+        let changes_keys = || table.key.iter().chain(foreign).copied().chain(unique_columns(table)).any(may_change);
+        effects.queues_events |= deletes && !table.family.referrers.is_empty();
+        effects.queues_events |= updates && (table.is_linked() || table.checks_new_rows()) && changes_keys();
+        effects.queues_events |= updates && table.has_exclusion();
+        if !has_triggers(table.id) && !table.family.callable.has_session_expression() {
             continue;
         }
 
