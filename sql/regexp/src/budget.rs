@@ -2,8 +2,8 @@
 
 use crate::{Error, Result};
 
-/// Takes the steps since its last call, each of about 10 ns, and the bytes that are about to be allocated. An error ends
-/// the computation. It is called without any lock held.
+/// Takes the steps since its last call, each of about 10 ns, and the bytes that are about to be allocated. An error
+/// ends the computation. It is called without any lock held.
 pub type Check = fn(steps: usize, bytes: usize) -> std::result::Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 /// So many steps pass between two calls of the [`Check`].

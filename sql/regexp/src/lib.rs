@@ -6,17 +6,17 @@
 //! ```
 //!
 //! A search reads the text forwards to the end of the match, and from there backwards to its start. Only then is the
-//! match divided among the parts of the pattern, from left to right, each as long or as short as it prefers. So the time
-//! is linear in the text. Only back references need trials.
+//! match divided among the parts of the pattern, from left to right, each as long or as short as it prefers. So the
+//! time is linear in the text. Only back references need trials.
 //!
 //! # Why the automata are our own
 //!
-//! `regex-automata` has a lazy DFA that can be stepped by hand, but it fits only the easy patterns, and two engines would
-//! be more code than one:
+//! `regex-automata` has a lazy DFA that can be stepped by hand, but it fits only the easy patterns, and two engines
+//! would be more code than one:
 //!
 //! - It has no lookahead or lookbehind, and its DFA gives up at a word boundary next to a character beyond ASCII.
-//! - It prefers the first alternative. PostgreSQL prefers the longest or the shortest match, and dividing that among the
-//!   groups needs a DFA for each part. Here those share one NFA and one cache; there each would be compiled alone.
+//! - It prefers the first alternative. PostgreSQL prefers the longest or the shortest match, and dividing that among
+//!   the groups needs a DFA for each part. Here those share one NFA and one cache; there each would be compiled alone.
 //! - It reads bytes, so each `\w` becomes hundreds of states, and compiling can be neither cancelled nor charged.
 //!
 //! `regex-syntax` supplies the categories of Unicode, and `memchr` the searches for substrings.

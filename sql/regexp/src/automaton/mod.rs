@@ -1,8 +1,8 @@
 //! A compiled pattern, and the automata that run it.
 //!
-//! The NFA is one graph. Each piece of the pattern is a [`Section`](nfa::Section) of it, which can be walked alone and in
-//! either direction. A [`Machine`] names such a walk, and the [`Dfa`] builds the states of all machines as a text needs
-//! them.
+//! The NFA is one graph. Each piece of the pattern is a [`Section`](nfa::Section) of it, which can be walked alone and
+//! in either direction. A [`Machine`] names such a walk, and the [`Dfa`] builds the states of all machines as a text
+//! needs them.
 
 mod alphabet;
 mod compile;
@@ -30,8 +30,8 @@ pub(crate) struct Program {
     pub has_references: bool,
     pub root: Part,
     pub whole: WholeMachines,
-    /// For each lookahead or lookbehind, the machine that accepts at the positions where its body matches. Each needs only
-    /// those before it.
+    /// For each lookahead or lookbehind, the machine that accepts at the positions where its body matches. Each needs
+    /// only those before it.
     pub lookarounds: Vec<MachineId>,
     machines: Vec<Machine>,
     forward_edges: Adjacency,

@@ -32,8 +32,8 @@ pub(super) enum Label {
     },
 }
 
-/// The part of the graph that matches a piece of the pattern. None of its own edges leads to `entry` or from `exit`, so a
-/// walk from one of them that stops at the other stays inside.
+/// The part of the graph that matches a piece of the pattern. None of its own edges leads to `entry` or from `exit`, so
+/// a walk from one of them that stops at the other stays inside.
 #[derive(Clone, Copy)]
 pub(super) struct Section {
     pub entry: NodeId,

@@ -142,8 +142,8 @@ impl Walker {
         work
     }
 
-    /// Appends the nodes that `nodes` reach by reading `sample`, unless this walk has reached them already. Returns true
-    /// if they reach the goal before they read.
+    /// Appends the nodes that `nodes` reach by reading `sample`, unless this walk has reached them already. Returns
+    /// true if they reach the goal before they read.
     fn read(
         &mut self,
         program: &Program,

@@ -91,8 +91,8 @@ impl Search<'_> {
         if body.part.traits.has_references { Ok(true) } else { self.divide(&body.part, last_start..stretch.end) }
     }
 
-    /// Searches depth first for repetitions that cover a stretch, and returns the start of the last one. If the body has
-    /// back references, it also sets the body's groups.
+    /// Searches depth first for repetitions that cover a stretch, and returns the start of the last one. If the body
+    /// has back references, it also sets the body's groups.
     fn last_repetition(
         &mut self,
         body: &Piece,

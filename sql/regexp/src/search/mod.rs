@@ -1,7 +1,7 @@
 //! Finds the matches of a compiled pattern in one text. Positions are byte offsets.
 //!
-//! Each lookahead and lookbehind is answered for all positions by one pass over the text, before the first search. So it
-//! costs a look at one bit, however often the searches ask, and however far it reaches.
+//! Each lookahead and lookbehind is answered for all positions by one pass over the text, before the first search. So
+//! it costs a look at one bit, however often the searches ask, and however far it reaches.
 
 mod groups;
 mod positions;

@@ -85,8 +85,8 @@ impl Search<'_> {
         Ok(false)
     }
 
-    /// Returns where a link can end so that the links after it may match the rest of the stretch. For a reference, returns
-    /// where it really ends.
+    /// Returns where a link can end so that the links after it may match the rest of the stretch. For a reference,
+    /// returns where it really ends.
     #[inline(never)]
     fn possible_ends(&mut self, link: &Link, stretch: &Range<usize>) -> Result<Positions> {
         if let Shape::Reference { number, quantifier } = link.piece.part.shape {
@@ -123,8 +123,8 @@ impl Search<'_> {
         Ok(self.reference_ends(number, quantifier, &stretch)?.contains(stretch.end))
     }
 
-    /// Returns the ends of a repeated reference at the start of a stretch. There are none if the group is unset, even if
-    /// the quantifier allows zero repetitions.
+    /// Returns the ends of a repeated reference at the start of a stretch. There are none if the group is unset, even
+    /// if the quantifier allows zero repetitions.
     fn reference_ends(&mut self, number: usize, quantifier: Quantifier, stretch: &Range<usize>) -> Result<Positions> {
         let mut ends = Positions::new(stretch.start);
         let Some(captured) = self.groups[number].clone().map(|group| &self.text[group]) else { return Ok(ends) };

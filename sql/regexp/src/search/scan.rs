@@ -117,8 +117,8 @@ impl Search<'_> {
         Ok(ends)
     }
 
-    /// Returns that one of [`Search::all_ends`] which comes after `rejected` in the order of `preference`. Reads no more
-    /// of the text than that takes.
+    /// Returns that one of [`Search::all_ends`] which comes after `rejected` in the order of `preference`. Reads no
+    /// more of the text than that takes.
     pub(super) fn next_end(
         &mut self,
         machine: MachineId,

@@ -56,7 +56,8 @@ impl Lexer<'_> {
         })
     }
 
-    /// Reads a back reference: one digit, or the number of a group that has been opened. Other digits are an octal code.
+    /// Reads a back reference: one digit, or the number of a group that has been opened. Other digits are an octal
+    /// code.
     fn numeric_escape(&mut self) -> Result<Token> {
         let digits = self.rest;
         let number = self.number(10, 1..=MAX_DIGITS).unwrap_or(0) as usize;

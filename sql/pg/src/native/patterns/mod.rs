@@ -1,7 +1,7 @@
 //! Regular expressions, LIKE and SIMILAR TO, on the crate `regexp`.
 //!
-//! A kernel for texts finds the [`CharacterRules`] of its collation behind the arguments that the user wrote. The kernels
-//! for `name` get none, and follow that type's collation "C".
+//! A kernel for texts finds the [`CharacterRules`] of its collation behind the arguments that the user wrote. The
+//! kernels for `name` get none, and follow that type's collation "C".
 
 mod functions;
 pub(crate) mod like_regex;
@@ -136,8 +136,8 @@ fn locale_of(rules: CharacterRules) -> Locale {
     }
 }
 
-/// Evaluates `text op ANY (patterns)` or `text op ALL (patterns)`. The arguments are the text, the array, the oid of the
-/// operator's function, a flag that is true for ANY, and the rules of the collation.
+/// Evaluates `text op ANY (patterns)` or `text op ALL (patterns)`. The arguments are the text, the array, the oid of
+/// the operator's function, a flag that is true for ANY, and the rules of the collation.
 pub(crate) fn match_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any), rules @ ..] = arguments else {
         return Ok(Value::Null);
