@@ -21,3 +21,4 @@ FROM unnest(ARRAY[
 ]::polygon[]) inner_shape;
 
 SELECT path '[(1,1)]' <-> path '((0,0))' AS no_edge, path '((1,1))' <-> path '((1,0))' AS points;
+SELECT path '[(1,1),(2.5,NaN)]', path '((1,1))', polygon '(0,0),(1e300,-1)';

@@ -6,7 +6,7 @@ use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::Value;
 
-use super::{Point, call_kernel, holds, points_of, wrong_arguments};
+use super::{Point, call_kernel, holds, is_closed, points_of, wrong_arguments};
 use crate::{interrupt, native::cost::size_of_arguments};
 
 /// The `pg_proc.oid` of the borrowed kernels.
@@ -19,10 +19,10 @@ const POLY_CONTAIN_PT: u32 = 1428;
 const PIECE_EDGES: usize = 64;
 
 /// Cuts the edges of a shape into open paths.
-fn pieces(shape: &Value, is_closed: bool) -> Result<Vec<Value>> {
+fn pieces(shape: &Value) -> Result<Vec<Value>> {
     let points = points_of(shape)?;
     interrupt::allocate(3 * size_of_val(points))?;
-    let closing_start = points.last().filter(|_| is_closed);
+    let closing_start = points.last().filter(|_| is_closed(shape));
     let points: Vec<Point> = closing_start.into_iter().chain(points).copied().collect();
 
     let open_path = |start: usize| {
@@ -32,15 +32,9 @@ fn pieces(shape: &Value, is_closed: bool) -> Result<Vec<Value>> {
     Ok((0..points.len() - 1).step_by(PIECE_EDGES).map(open_path).collect())
 }
 
-fn path_pieces(arguments: &[Value]) -> Result<[Vec<Value>; 2]> {
+fn pieces_of_both(arguments: &[Value]) -> Result<[Vec<Value>; 2]> {
     let [left, right] = arguments else { return Err(wrong_arguments()) };
-    let is_closed = |path: &Value| matches!(path, Value::Bytea(bytes) if bytes.first() != Some(&0));
-    Ok([pieces(left, is_closed(left))?, pieces(right, is_closed(right))?])
-}
-
-fn polygon_pieces(arguments: &[Value]) -> Result<[Vec<Value>; 2]> {
-    let [left, right] = arguments else { return Err(wrong_arguments()) };
-    Ok([pieces(left, true)?, pieces(right, true)?])
+    Ok([pieces(left)?, pieces(right)?])
 }
 
 /// Returns the results of a function for all pairs of pieces.
@@ -77,11 +71,11 @@ fn distance(call: &Call<'_>, pieces: &[Vec<Value>; 2]) -> Result<Value> {
 }
 
 pub(super) fn paths_intersect(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    intersect(call, &path_pieces(arguments)?).map(Value::Bool)
+    intersect(call, &pieces_of_both(arguments)?).map(Value::Bool)
 }
 
 pub(super) fn path_distance(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    distance(call, &path_pieces(arguments)?)
+    distance(call, &pieces_of_both(arguments)?)
 }
 
 fn overlap(call: &Call<'_>, arguments: &[Value]) -> Result<bool> {
@@ -94,7 +88,7 @@ fn overlap(call: &Call<'_>, arguments: &[Value]) -> Result<bool> {
     let encloses = |outer: &Value, inner: &Value| {
         holds(POLY_CONTAIN_PT, call, &[outer.clone(), Value::Bytea(points_of(inner)?[0].to_vec())])
     };
-    Ok(intersect(call, &polygon_pieces(arguments)?)? || encloses(right, left)? || encloses(left, right)?)
+    Ok(intersect(call, &pieces_of_both(arguments)?)? || encloses(right, left)? || encloses(left, right)?)
 }
 
 pub(super) fn polygons_overlap(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -105,5 +99,5 @@ pub(super) fn polygon_distance(call: &Call<'_>, arguments: &[Value]) -> Result<V
     if overlap(call, arguments)? {
         return Ok(Value::Float8(0.0));
     }
-    distance(call, &polygon_pieces(arguments)?)
+    distance(call, &pieces_of_both(arguments)?)
 }

@@ -8,9 +8,10 @@ mod edges;
 
 use rupg_common::{Error, Result};
 use rupg_func::Call;
-use rupg_types::Value;
+use rupg_types::{GeoKind, Value};
 
 use super::{Cost, Entry, Estimate};
+use crate::{interrupt, kernel::text_buffer};
 
 /// The distance within which two coordinates are equal.
 const EPSILON: f64 = 1e-6;
@@ -35,11 +36,11 @@ pub(super) const ENTRIES: &[Entry] = &[
         "path_add path_add_pt path_sub_pt path_mul_pt path_div_pt path_close path_open path_poly path_recv
          poly_path poly_recv",
     ),
-    // A point of 16 bytes prints up to 52, and can be written in 4.
-    Entry::cost(Cost::Linear(8), "path_out poly_out"),
+    // A point of 16 bytes can be written in 4.
     Entry::cost(Cost::Linear(12), "path_in poly_in"),
     Entry::cost(Cost::Estimated(circle_polygon_cost), "circle_poly"),
     Entry::cost(Cost::Estimated(sameness_cost), "poly_same"),
+    Entry::own("path_out poly_out", text_form),
     Entry::own("path_inter", edges::paths_intersect),
     Entry::own("path_distance", edges::path_distance),
     Entry::own("poly_overlap", edges::polygons_overlap),
@@ -64,6 +65,31 @@ fn points_of(shape: &Value) -> Result<&[Point]> {
     }
 }
 
+/// Returns false for an open path. Only the header of a path has a flag before its count.
+fn is_closed(shape: &Value) -> bool {
+    !matches!(shape, Value::Bytea(bytes) if matches!(bytes.as_rchunks::<{ size_of::<Point>() }>().0, [0, _, _, _, _]))
+}
+
+/// Prints a path or a polygon.
+fn text_form(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    /// The most that a point prints, with its separator.
+    const POINT_TEXT_BYTES: usize = 64;
+
+    let [shape] = arguments else { return Err(wrong_arguments()) };
+    let [mut separator, closing] = if is_closed(shape) { *b"()" } else { *b"[]" };
+    let digits = call.session.extra_float_digits();
+
+    let mut text = Vec::new();
+    for point in points_of(shape)? {
+        interrupt::step(16)?;
+        text_buffer::reserve(&mut text, POINT_TEXT_BYTES)?;
+        text.push(std::mem::replace(&mut separator, b','));
+        rupg_types::geo_out(GeoKind::Point, point, digits, &mut text);
+    }
+    text.push(closing);
+    text_buffer::finish(text).map(Value::Text)
+}
+
 /// Calls rupg's kernel of a function. The caller counts its cost.
 fn call_kernel(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     super::borrowed(function).costing(Cost::Checked).call(call, arguments)
@@ -75,7 +101,7 @@ fn holds(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<bool> {
 
 fn circle_polygon_cost(_: &Call<'_>, arguments: &[Value]) -> Estimate {
     /// The kernel refuses more before it allocates.
-    const MAX_POINTS: i64 = 1 << 26;
+    const MAX_POINTS: i64 = 1 << 27;
 
     let points = arguments.first().and_then(Value::as_i64).filter(|points| (0..MAX_POINTS).contains(points));
     Estimate::of_bytes(points.unwrap_or(0) as f64 * (4 * size_of::<Point>()) as f64)
