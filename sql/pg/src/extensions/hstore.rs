@@ -351,13 +351,12 @@ fn filter_pairs(arguments: &[Value], keep: impl Fn(&str, Option<&str>) -> bool) 
 fn fetch_many(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let pairs = hstore_argument(arguments, 0)?;
     let dims = array_at(arguments, 1).map(|keys| keys.dims.clone()).unwrap_or_default();
-    let fetch = |key: Option<&str>| {
-        let value = key.and_then(|key| pairs.get(key).flatten());
-        interrupt::step(STEPS_PER_PAIR)?;
-        interrupt::allocate(value.map_or(0, str::len))?;
-        Ok(value.map(Value::text))
-    };
-    let values = text_array_argument(arguments, 1).map(fetch).collect::<Result<_>>()?;
+    let fetch = |key: Option<&str>| interrupt::step(STEPS_PER_PAIR).map(|()| pairs.get(key?).flatten());
+    let found = text_array_argument(arguments, 1).map(fetch).collect::<Result<Vec<_>>>()?;
+
+    // A key may be asked for many times.
+    interrupt::allocate(found.iter().flatten().map(|value| value.len()).sum())?;
+    let values = found.into_iter().map(|value| value.map(Value::text)).collect();
     Ok(Value::Array(Box::new(Array { dims, values })))
 }
 
