@@ -25,6 +25,13 @@ SELECT p, try('{"a": [{"b": 1}, {"b": [2, "3"]}, 4], "t": "2020-01-02 03:04:05"}
 ]) p;
 SELECT '[1, "a"]'::jsonb @? 'strict $[*].abs()', '[1, "a"]'::jsonb @? '$[*].abs()', '1'::jsonb @@ '$';
 
+-- The usual text of these paths lacks parentheses.
+CREATE TABLE kept AS SELECT t::jsonpath AS p FROM unnest(ARRAY[
+    '$[*] ? ((@ + 1).abs() > 2)', '$[(last - 3).abs(), 0 to 0]', 'strict (!exists (-$[0])).type()',
+    '$[*] ? (((@.string() like_regex "^-" flag "i").string() starts with "t") is unknown || (@ < 0).type() != "x")'
+]) t;
+SELECT p, jsonb_path_query_array('[-5, 1, 2]', p) FROM kept;
+
 -- A long path can be stored, although its text gets a pair of parentheses for each operator.
 CREATE TABLE paths AS SELECT ('$ ? (' || string_agg('@ == ' || i, ' || ') || ')')::jsonpath AS p FROM generate_series(1, 2000) i;
 SELECT jsonb_path_query('[0, 2000, 2001]', p) FROM paths;

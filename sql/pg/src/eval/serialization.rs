@@ -243,9 +243,7 @@ impl Codec for Numeric {
 
 impl Codec for JsonPath {
     fn write(&self, out: &mut Vec<u8>) {
-        let mut text = Vec::new();
-        rupg_types::jsonpath_deparse(self, &mut text);
-        text.write(out);
+        crate::native::json::path::exact_text(self).write(out);
     }
     fn read(input: &mut &[u8]) -> Option<Self> {
         crate::native::json::path::parse(&String::read(input)?).ok()

@@ -94,6 +94,7 @@ impl ScalarConversion for OidsToNames {
 /// Returns the stored form of a non-NULL value. Fails as the type's send function does.
 pub fn encode(type_oid: u32, value: &Value) -> Result<Vec<u8>> {
     match (labels_in(type_oid)?, value) {
+        (_, Value::JsonPath(path)) => Ok([vec![json::BINARY_VERSION], json::path::exact_text(path)].concat()),
         (Labels::Nowhere, _) => io::send(type_oid, value),
         (Labels::Whole, Value::Oid(label)) => Ok(label.to_be_bytes().to_vec()),
         _ => {

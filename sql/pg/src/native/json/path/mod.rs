@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   lexer, parser   the text of a path ──► rupg's tree of it, of bounded height
+//!   exact_text      the way back, for stored values
 //!   executor        accessors and arithmetic; predicates, methods and datetime add the other steps
 //!   item            what the steps pass on
 //! ```
@@ -10,6 +11,7 @@
 //! under a [`StackGuard`](crate::StackGuard), but not for the levels of the document.
 
 mod datetime;
+mod exact_text;
 mod executor;
 mod item;
 mod lexer;
@@ -24,7 +26,7 @@ use rupg_func::{Call, PathVar, Session, SqlJsonItem};
 use rupg_types::{JsonPath, PathItem, PathOp, Value};
 
 pub(super) use self::parser::MAX_TOKENS;
-pub(crate) use self::{datetime::datetime_type, parser::parse};
+pub(crate) use self::{datetime::datetime_type, exact_text::exact_text, parser::parse};
 use self::{
     executor::{Executor, Sink, Variables},
     item::{Item, Scalar},

@@ -1,0 +1,86 @@
+//! The text in which a path is stored and passed on.
+//!
+//! PostgreSQL prints no parentheses around some operations that an accessor follows: `$ ? ((@ + 1).abs() > 2)` becomes
+//! `$?(@ + 1.abs() > 2)`. That text is another path, or none, so such a path is written with all parentheses.
+
+use rupg_types::{Chain, JsonPath, PathItem, PathOp};
+
+use super::items;
+
+/// Returns a text that [`parse`](super::parse) reads as `path`. For most paths, that is their usual text.
+pub(crate) fn exact_text(path: &JsonPath) -> Vec<u8> {
+    let mut out = Vec::new();
+    if needs_parentheses(&path.expr) || items(path).any(has_operand_that_needs_parentheses) {
+        out.extend(if path.lax { "" } else { "strict " }.bytes());
+        write_chain(&path.expr, &mut out);
+    } else {
+        rupg_types::jsonpath_deparse(path, &mut out);
+    }
+    out
+}
+
+fn needs_parentheses(chain: &Chain) -> bool {
+    matches!(chain[..], [PathItem::Binary(..) | PathItem::Unary(..) | PathItem::LikeRegex { .. }, _, ..])
+}
+
+fn has_operand_that_needs_parentheses(item: &PathItem) -> bool {
+    match item {
+        PathItem::Binary(_, left, right) => needs_parentheses(left) || needs_parentheses(right),
+        PathItem::Unary(_, expr) | PathItem::LikeRegex { expr, .. } => needs_parentheses(expr),
+        PathItem::IndexArray(ranges) => ranges.iter().any(|(from, to)| to.iter().chain([from]).any(needs_parentheses)),
+        _ => false,
+    }
+}
+
+fn write_chain(chain: &Chain, out: &mut Vec<u8>) {
+    for (at, item) in chain.iter().enumerate() {
+        let is_wrapped = match item {
+            PathItem::Binary(..) | PathItem::LikeRegex { .. } => true,
+            PathItem::Unary(..) | PathItem::Numeric(_) => at == 0 && chain.len() > 1,
+            _ => false,
+        };
+        out.extend(is_wrapped.then_some(b'('));
+        write_item(item, at > 0, out);
+        out.extend(is_wrapped.then_some(b')'));
+    }
+}
+
+fn write_between(before: &str, chain: &Chain, after: &str, out: &mut Vec<u8>) {
+    out.extend(before.bytes());
+    write_chain(chain, out);
+    out.extend(after.bytes());
+}
+
+fn write_item(item: &PathItem, is_accessor: bool, out: &mut Vec<u8>) {
+    match item {
+        PathItem::Binary(operator, left, right) => {
+            write_chain(left, out);
+            write_between(&format!(" {} ", operator.name()), right, "", out);
+        }
+        PathItem::Unary(PathOp::IsUnknown, operand) => write_between("(", operand, ") is unknown", out),
+        PathItem::Unary(operator, operand) => write_between(&format!("{}(", operator.name()), operand, ")", out),
+        PathItem::IndexArray(ranges) => {
+            for (at, (from, to)) in ranges.iter().enumerate() {
+                write_between(if at == 0 { "[" } else { "," }, from, "", out);
+                if let Some(to) = to {
+                    write_between(" to ", to, "", out);
+                }
+            }
+            out.push(b']');
+        }
+        PathItem::LikeRegex { expr, pattern, flags } => {
+            write_chain(expr, out);
+            let test = PathItem::LikeRegex { expr: vec![PathItem::Root], pattern: pattern.clone(), flags: *flags };
+            let text = usual_text(vec![test]);
+            out.extend(&text["($".len()..text.len() - ")".len()]);
+        }
+        _ if is_accessor => out.extend(&usual_text(vec![PathItem::Root, item.clone()])["$".len()..]),
+        _ => out.extend(usual_text(vec![item.clone()])),
+    }
+}
+
+fn usual_text(expr: Chain) -> Vec<u8> {
+    let mut text = Vec::new();
+    rupg_types::jsonpath_deparse(&JsonPath { lax: true, expr }, &mut text);
+    text
+}
