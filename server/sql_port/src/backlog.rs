@@ -9,6 +9,7 @@
 //! | plentiful | 1/4 of the limit | 2 s | never |
 //! | short | 1/8 | 2 s | never |
 //! | nearly exhausted | 1/8 | 1/4 s | 5 s |
+//! | nearly exhausted | 1/2 | at once, if it grows | 5 s |
 //! | at its limit | 1/4 | at once, if it grows | at once, if it grows |
 //!
 //! So a client that reads steadily, or is the only one that stalls, is left alone. Each holder judges itself while it
@@ -30,7 +31,8 @@ pub const STALLED_AFTER: Duration = Duration::from_secs(2);
 const UPLOAD_STALLED_AFTER: Duration = Duration::from_secs(5);
 /// A client makes progress by moving this many bytes. One that trickles counts as stalled.
 pub const PROGRESS_BYTES: usize = 256 << 10;
-/// A backlog of at most this many bytes gives way only when memory is nearly exhausted, because it frees little.
+/// A backlog of at most this many bytes gives way only when memory is nearly exhausted and others take a quarter of
+/// it, because it frees little.
 const SMALL_BYTES: usize = 512 << 10;
 
 /// What a statement is taken to hold beside its rows, in bytes: a page of its scan, and its operators.
@@ -129,17 +131,27 @@ impl Backlog {
         }
         self.set(bytes);
 
-        let is_full = |meter: &dyn Meter| self.others_bytes() > meter.limit_bytes() / 4 && meter.lacks(0);
-        if memory::meter().is_some_and(is_full) {
+        if memory::meter().is_some_and(|meter| self.is_node_full(meter)) {
             return Err(memory::out_of_memory().with_detail("Too many clients move large amounts of rows at once."));
         }
         Ok(())
     }
 
+    fn is_node_full(&self, meter: &dyn Meter) -> bool {
+        let others_bytes = self.others_bytes();
+        // The statements of a burst go on reading ahead after they have been counted, so they are stopped early.
+        let is_burst = self.direction == Direction::ToClient && others_bytes > meter.limit_bytes() / 2;
+        if is_burst && meter.pressure(0).0 == MemoryPressure::Critical {
+            return true;
+        }
+        others_bytes > meter.limit_bytes() / 4 && meter.lacks(0)
+    }
+
     /// Fails with 53200 if the holder must give its memory up, after its client has made no progress for `waited`.
     pub fn check_stall(&mut self, waited: Duration) -> SqlResult<()> {
         let Some(meter) = memory::meter() else { return Ok(()) };
-        let pressure = pressure_of_crowd(meter, self.others_bytes());
+        let is_spared = self.bytes <= SMALL_BYTES && self.others_bytes() <= meter.limit_bytes() / 4;
+        let pressure = if is_spared { None } else { pressure_of_crowd(meter, self.others_bytes()) };
         let patience = pressure.and_then(|pressure| self.direction.patience(self.bytes, pressure));
         if patience.is_some_and(|patience| waited >= patience) {
             return Err(self.stall_error());

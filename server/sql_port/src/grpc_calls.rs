@@ -46,7 +46,9 @@ const PREFIX_BYTES: usize = 5;
 /// What a field of two bytes can take once it is decoded, as an element of a growing vector.
 const DECODED_FIELD_BYTES: usize = 192;
 /// How long a message that has arrived waits for room to be decoded. Those that wait may keep each other waiting.
-const DECODING_WAIT: Duration = Duration::from_secs(3);
+const DECODING_WAIT: Duration = Duration::from_secs(5);
+/// The interval at which each connection looks whether its client takes its answers.
+const STALL_POLL: Duration = Duration::from_millis(500);
 
 /// Returns the status for a call that the node has no memory for.
 pub fn out_of_memory(error: &SqlError) -> Status {
@@ -87,13 +89,13 @@ impl ConnectionMemory {
 
     /// Completes once the connection must be closed, because the memory of its unread answers is needed.
     pub async fn stalled(self: Arc<Self>) {
-        loop {
+        let mut waited = Duration::ZERO;
+        while waited < STALLED_AFTER || !backlog::is_crowded() {
             let had_unsent_answers = self.unsent_answers.load(Relaxed) > 0;
             let progress = self.progress.load(Relaxed);
-            SystemClock.sleep(STALLED_AFTER).await;
-            if had_unsent_answers && self.progress.load(Relaxed) == progress && backlog::is_crowded() {
-                return;
-            }
+            SystemClock.sleep(STALL_POLL).await;
+            let is_stalled = had_unsent_answers && self.progress.load(Relaxed) == progress;
+            waited = if is_stalled { waited + STALL_POLL } else { Duration::ZERO };
         }
     }
 

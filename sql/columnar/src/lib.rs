@@ -35,6 +35,7 @@ mod probe_slicer;
 mod query_lease;
 mod run;
 mod scan;
+mod scan_turns;
 mod spill_files;
 mod state;
 mod step;

@@ -27,6 +27,7 @@ use crate::{
     memory_pool::batch_bytes,
     optimizer::OptimizedPlan,
     scan::store::{from_ipc, to_ipc},
+    scan_turns::{self, Turn},
     step::{Purpose, StepRunner},
     subplan::Step,
 };
@@ -52,6 +53,7 @@ pub struct PlanRun {
     spool: Spool,
     /// The result batches that are still to be computed. The consumer first gets the batches buffered in `spool`.
     stream: Option<SendableRecordBatchStream>,
+    turn: Turn,
 }
 
 impl PlanRun {
@@ -59,7 +61,17 @@ impl PlanRun {
     pub fn new(logical: Arc<OptimizedPlan>, runner: StepRunner, column_types: Vec<ColumnType>) -> Self {
         let spool = Spool::new(runner.space());
         let steps = Vec::new();
-        PlanRun { logical, runner, column_types, steps, has_started: false, failure: None, spool, stream: None }
+        PlanRun {
+            logical,
+            runner,
+            column_types,
+            steps,
+            has_started: false,
+            failure: None,
+            spool,
+            stream: None,
+            turn: None,
+        }
     }
 
     async fn plan_and_fill_spool(&mut self) -> Result<()> {
@@ -93,6 +105,7 @@ impl PlanRun {
 
     async fn finish(&mut self) {
         self.stream = None;
+        self.turn = None;
         if let Some(step) = self.steps.pop() {
             self.steps.push(self.runner.finish(step).await);
         }
@@ -107,6 +120,18 @@ impl ColumnarRun for PlanRun {
     fn start(&mut self) -> BoxFuture<'_, SqlResult<bool>> {
         Box::pin(async {
             self.has_started = true;
+            if self.logical.is_infallible() {
+                match scan_turns::try_stream() {
+                    Ok(turn) => self.turn = turn,
+                    Err(error) => {
+                        self.failure = Some(error);
+                        return Ok(false);
+                    }
+                }
+            } else {
+                self.turn = scan_turns::await_turn(&self.logical.plan).await;
+            }
+
             let mut outcome = self.attempt().await;
             while let Err(error) = &outcome {
                 let is_out_of_memory = error.sqlstate == SqlState::OUT_OF_MEMORY;
