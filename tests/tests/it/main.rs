@@ -14,6 +14,7 @@ mod drivers;
 mod faults;
 mod formats;
 mod gc;
+mod greedy_clients;
 mod kept_memory;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod large;
