@@ -88,12 +88,21 @@ impl Interpreter {
     fn evaluate(&self, mut columns: Vec<Vec<Value>>, rows: usize) -> pg::Result<Vec<Value>> {
         let mut registers = vec![Value::Null; columns.len()];
         let runtime = Runtime::new(&self.session_snapshot, &self.catalog, &pg::NoHost);
+        let mut bytes = 0;
         let values = (0..rows).map(|at| {
             for (register, column) in registers.iter_mut().zip(&mut columns) {
                 std::mem::swap(register, &mut column[at]);
             }
             pg::interrupt::step(1)?;
-            self.scalar.eval(&mut RowEnvironment::new(&registers, &[], &runtime))
+            let value = self.scalar.eval(&mut RowEnvironment::new(&registers, &[], &runtime))?;
+
+            // The values are copied into a column that grows, so fail before they alone have filled the memory.
+            let before = bytes;
+            bytes += eval::value_bytes(&value);
+            if bytes / eval::LARGE_VALUE_BYTES > before / eval::LARGE_VALUE_BYTES {
+                pg::interrupt::allocate(2 * bytes)?;
+            }
+            Ok(value)
         });
         values.collect()
     }
