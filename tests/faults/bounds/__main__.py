@@ -6,7 +6,7 @@ The functions are those of `pg_proc` with all extensions installed, and the inpu
 follow from their types, so a new function is covered without being named. A function's first four calls have arguments
 of one shape each, and the others mix them. `--only` searches signatures, and `--seconds` ends the run early.
 
-Each call has a `statement_timeout` of 0.2 s. It may fail, but not with an internal error. It must not end the node,
+Each call has a `statement_timeout` of 0.2 s. It may fail, but not by a panic. It must not end the node,
 take it beyond 1.25 times its memory, or use more than a second of CPU after its timeout.
 """
 
@@ -51,7 +51,7 @@ class Judge:
 
         faults = {
             "ends the node": outcome.has_ended_node,
-            "internal error": outcome.sqlstate in ("XX000", "08006") and not outcome.has_ended_node,
+            "panic": outcome.has_panicked,
             "memory": outcome.peak_mib > MEMORY_LIMIT * MEMORY_MIB,
             "time": outcome.overrun_seconds > OVERRUN_LIMIT_SECONDS,
         }
@@ -114,7 +114,7 @@ def run(node, options):
     report.say("SQL has no value of " + ", ".join(sorted(name for name, made in store.by_type.items() if not made)))
     report.holds("some calls succeed", judge.sqlstates["00000"])
     report.none("calls that end the node", judge.faults["ends the node"])
-    report.none("internal errors", judge.faults["internal error"])
+    report.none("panics", judge.faults["panic"])
     report.at_most("peak memory ÷ --memory", judge.peak_mib / MEMORY_MIB, MEMORY_LIMIT, 1.1)
     report.at_most("CPU seconds after the timeout", float(judge.overrun_seconds), OVERRUN_LIMIT_SECONDS, 0.1)
     report.end()

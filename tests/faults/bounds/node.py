@@ -26,6 +26,7 @@ class Outcome:
     sqlstate: str = ""
     message: str = ""
     has_ended_node: bool = False
+    has_panicked: bool = False
     peak_mib: float = 0
     # The node's CPU time from the statement's timeout to its end.
     overrun_seconds: float = 0
@@ -38,6 +39,7 @@ class Node:
         self.cluster = cluster
         self.role = role
         self.session = None
+        self.panics = 0
 
     def connect(self, user):
         return psycopg.connect(
@@ -45,6 +47,15 @@ class Node:
         )
 
     def run(self, statement, timeout=TIMEOUT_SECONDS, ending="ROLLBACK"):
+        outcome = self._run(statement, timeout, ending)
+        # PostgreSQL answers XX000 to many odd arguments too, so only the log tells a panic.
+        if outcome.sqlstate in ("XX000", "08006"):
+            panics = (self.cluster.folder / "node1.log").read_text(errors="replace").count("panicked")
+            outcome.has_panicked = panics > self.panics
+            self.panics = panics
+        return outcome
+
+    def _run(self, statement, timeout, ending):
         if self.session is None or self.session.closed:
             self.session = self.connect(self.role)
         process = self.cluster.processes[0]

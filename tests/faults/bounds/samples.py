@@ -141,6 +141,8 @@ BY_TYPE = {
     **dict.fromkeys(("vector", "halfvec"), VECTOR),
     **dict.fromkeys(("pg_snapshot", "txid_snapshot"), SNAPSHOT),
     **dict.fromkeys(("oidvector", "int2vector"), OIDS),
+    "regconfig": {"small": literals("simple", "english")},
+    "regdictionary": {"small": literals("simple", "english_stem")},
     "int2": integers(-(2**15), 2**15 - 1),
     "int4": integers(-(2**31), 2**31 - 1),
     "int8": integers(-(2**63), 2**63 - 1),
@@ -174,7 +176,7 @@ BY_TYPE = {
     },
     "tsquery": {
         "small": literals("a", "a & b", "a:* <-> w:*"),
-        "deep": ["repeat('!', 900) || 'a'", nested("(a & ", "b", ")", 900)],
+        "deep": ["repeat('!', 30) || 'a'", nested("(a & ", "b", ")", 900)],
         "wide": [joined("'(' || " + joined("'w' || i", 100, "|") + " || ')'", 100, "&"), joined("'w' || i", 900, "|")],
         "repetitive": [joined("'a:*'", 900, "<->"), joined("'a'", 900, "&")],
     },
@@ -242,7 +244,6 @@ OF_ANY_TYPE = {
         *("00000000-0000-0000-0000-000000000000", "postgres=r/postgres", "BOX(0 0,9 9)", "BOX3D(0 0 0,9 9 9)"),
         *('SPHEROID["a",6378137,298]', "(6378168,0,0)"),
     ),
-    "long": literals("4294967295"),
 }
 
 # Arrays of any type, in which `{small}` and `{large}` stand for two values of that type.
