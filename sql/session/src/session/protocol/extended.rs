@@ -27,7 +27,7 @@ impl Session {
     /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
-        gateway::running::end();
+        self.restart_interrupts();
         self.backend.resources.memory().enter();
         let sql = &*self.accept_text(sql)?;
         self.await_database_unless(|session| session.is_rollback_text(sql)).await?;
@@ -131,7 +131,7 @@ impl Session {
         params: Vec<Option<Bytes>>,
         result_formats: &[Format],
     ) -> SqlResult<()> {
-        gateway::running::end();
+        self.restart_interrupts();
         self.await_database_unless(|session| session.is_prepared_rollback(statement)).await?;
         let bound = self.new_portal(statement, param_formats, params, result_formats);
         let savepoints = self.transaction.savepoint_count();

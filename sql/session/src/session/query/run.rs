@@ -84,7 +84,6 @@ impl Session {
 
         self.backend.resources.charge_task();
         self.audit.begin_message();
-        self.backend.cancel.reset();
         self.backend.sequences.forget_ahead();
         self.transaction.has_lasting_effect = false;
         self.transaction.nextval_calls = 0;
@@ -93,10 +92,17 @@ impl Session {
         self.transaction.cumulative.begin_statement();
         self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
 
-        let timeout = self.settings.parsed.statement_timeout;
-        self.set_statement_deadline(timeout.map(|timeout| self.gateway.config().clock.now() + timeout));
+        self.restart_interrupts();
         self.check_temporary_oids()?;
         self.backend.advisory.check()
+    }
+
+    /// Clears earlier cancel requests, and starts `statement_timeout`. As in PostgreSQL, Parse and Bind do that too,
+    /// because literals and parameters may take long to read.
+    pub(crate) fn restart_interrupts(&mut self) {
+        self.backend.cancel.reset();
+        let timeout = self.settings.parsed.statement_timeout;
+        self.set_statement_deadline(timeout.map(|timeout| self.gateway.config().clock.now() + timeout));
     }
 
     /// Sets the time at which the running statement is interrupted, also inside of a function.
