@@ -35,8 +35,8 @@ FAULTS = (
 # The other programs of `./dev faults`, by the reason why the search does without them.
 LEFT_OUT = {
     "each run is the same": (
-        *("clocks", "crash", "cut-off", "encryption", "failed-sync", "keepalive", "large-values", "links"),
-        *("memory", "repair", "runbook", "session-burst", "slow-flush", "upgrade"),
+        *("clocks", "crash", "cut-off", "encryption", "failed-sync", "greedy", "keepalive", "large-values"),
+        *("links", "memory", "repair", "runbook", "session-burst", "slow-flush", "upgrade"),
     ),
     "it judges the growth of memory over an hour": ("soak",),
 }
