@@ -13,6 +13,7 @@ FACTOR = 10
 # Work that can be repeated runs up to this often, until it has used this much CPU time.
 MOST_RUNS = 3
 ENOUGH_MS = 100
+SETTLE_SECONDS = 0.002
 
 Rows = list[tuple[object, ...]]
 
@@ -27,6 +28,8 @@ class Session:
         self.statement_numbers = itertools.count()
 
     def cpu_ms(self) -> float:
+        # Linux adds up the time of a running thread only at a tick, so the server's threads must have gone to sleep.
+        time.sleep(SETTLE_SECONDS)
         # This is the id that clock_getcpuclockid(3) gives on Linux. /proc counts only ticks of 10 ms.
         return time.clock_gettime(~self.pid << 3 | 2) * 1000
 
