@@ -303,7 +303,7 @@ pub async fn create(
     }
 
     let calling = Arc::new(pending.catalog.saying(table, &on_expressions.definition));
-    let codec = IndexCodec::of_expressions(&calling, &on_expressions);
+    let codec = catalog::user_types::with_table(&calling, || IndexCodec::of_expressions(&calling, &on_expressions));
     if on_expressions.exclusion.is_some() {
         codec.check()?;
     } else if !on_expressions.unique && codec.definition().is_none() {
