@@ -23,6 +23,7 @@ SELECT format('%-', 1);
 SELECT format('%3000000000s', 1);
 SELECT format('%I', NULL);
 SELECT quote_literal(true), quote_nullable(NULL::int), quote_literal('a\'''), 'a'::text || '1/2'::pg_lsn;
+SELECT quote_literal('1.2.3.4'::inet), 'a'::text || '1.2.3.4/8'::inet, 'a'::text || '::1'::inet, concat('::1'::inet);
 -- Each level of a value quotes the one within.
 SELECT ROW(ROW('a"b', NULL, ''), ARRAY['null', 'x\y', NULL], tsrange('2020-01-01', NULL), 'pg_class'::regclass);
 SELECT '[0:1][2:3]={{1,2},{3,NULL}}'::int[], ARRAY[box '(1,1),(0,0)', box '(2,2),(0,0)'], '{[1,2),[5,9)}'::int4multirange;

@@ -21,7 +21,7 @@ pub fn canonical_name(value: &str) -> SqlResult<String> {
         None => match value.trim().parse::<f64>() {
             Ok(hours) if hours.is_finite() => zone_east_of_utc((hours * SECONDS_PER_HOUR as f64) as i64),
             Ok(_) => None,
-            Err(_) => Zone::named(value),
+            Err(_) => Zone::for_new_setting(value),
         },
     };
 
@@ -46,7 +46,7 @@ fn zone_east_of_utc(seconds: i64) -> Option<Zone> {
         distance += &format!(":{:02}", seconds % 60);
     }
 
-    Zone::named(&format!("<{sign}{distance}>{posix_sign}{distance}"))
+    Zone::for_new_setting(&format!("<{sign}{distance}>{posix_sign}{distance}"))
 }
 
 #[cfg(test)]

@@ -12,13 +12,17 @@ use rupg_types::{DateFormat, Value, date_out, timestamp_out, timestamptz_out, tz
 pub struct Zone(Arc<tz::Zone>);
 
 impl Zone {
-    /// Looks up a zone by case-insensitive name, like `pg_tzset`. `None` if it is unknown or counts leap seconds,
-    /// and for new rules once the node has [too many](super::zone_names).
+    /// Looks up a zone by case-insensitive name, like `pg_tzset`. `None` if it is unknown or counts leap seconds.
+    /// The zone is never freed, so a name that a client gives must pass [`Zone::for_new_setting`] first.
     pub fn named(name: &str) -> Option<Zone> {
-        super::zone_names::admit_zone(name).ok()?;
         // An offset with seconds looks like leap seconds. It is valid where it was given as a number or an interval,
         // which yields a name such as `<+05:30:15>-05:30:15`.
         tz::load(name).filter(|zone| zone.acceptable() || name.starts_with('<')).map(Zone)
+    }
+    /// Like [`Zone::named`], but also `None` for new POSIX rules once the node has loaded too many.
+    pub fn for_new_setting(name: &str) -> Option<Zone> {
+        super::zone_names::admit_setting(name).ok()?;
+        Zone::named(name)
     }
     /// Returns the time zone UTC.
     pub fn utc() -> Zone {

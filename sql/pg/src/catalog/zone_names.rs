@@ -11,15 +11,29 @@ use std::{
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::tz;
 
-/// The most zones that are neither named by IANA nor a usual offset. They take at most 20 MB.
+/// The most zones of one [`CustomZones`]. They take at most 20 MB.
 const MAX_CUSTOM_ZONES: usize = 1000;
 /// A function ignores the rest of a longer name.
 const MAX_NAME_BYTES: usize = 255;
 
-/// Checks that the zone with this name may be loaded. Fails with 54000 for a new one beyond [`MAX_CUSTOM_ZONES`].
-pub(crate) fn admit_zone(name: &str) -> Result<()> {
-    static CUSTOM_ZONES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+/// The names of loaded zones that are neither IANA's nor a usual offset.
+type CustomZones = Mutex<BTreeSet<String>>;
 
+/// Checks that a function or a literal may load the zone with this name. Fails with 54000 for a new one beyond
+/// [`MAX_CUSTOM_ZONES`].
+pub(crate) fn admit_zone(name: &str) -> Result<()> {
+    static ZONES: CustomZones = Mutex::new(BTreeSet::new());
+    admit(name, &ZONES)
+}
+
+/// Like [`admit_zone`], for the value of a setting. These count apart, so that no column of names keeps a client from
+/// logging in with its own zone.
+pub(super) fn admit_setting(name: &str) -> Result<()> {
+    static ZONES: CustomZones = Mutex::new(BTreeSet::new());
+    admit(name, &ZONES)
+}
+
+fn admit(name: &str, zones: &CustomZones) -> Result<()> {
     // Rules have an offset, so a name without a digit is that of IANA or of none.
     let name = &name[..name.floor_char_boundary(MAX_NAME_BYTES)];
     if !name.bytes().any(|byte| byte.is_ascii_digit()) {
@@ -30,7 +44,7 @@ pub(crate) fn admit_zone(name: &str) -> Result<()> {
         return Ok(());
     }
 
-    let mut zones = CUSTOM_ZONES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut zones = zones.lock().unwrap_or_else(PoisonError::into_inner);
     if zones.contains(&name) || tz::zone_name(&name).is_some() {
         return Ok(());
     }
@@ -49,11 +63,15 @@ fn is_usual_offset(name: &str) -> bool {
     const SIGNS: [char; 2] = ['+', '-'];
 
     let offset = match name.strip_prefix('<').and_then(|rest| rest.split_once('>')) {
-        Some((label, offset)) if label.strip_prefix(SIGNS) == offset.strip_prefix(SIGNS) => offset,
+        Some((label, offset))
+            if label.starts_with(SIGNS) && label.strip_prefix(SIGNS) == offset.strip_prefix(SIGNS) =>
+        {
+            offset
+        }
         Some(_) => return false,
         None => name.strip_prefix("UTC").or_else(|| name.strip_prefix("GMT")).unwrap_or(name),
     };
-    let Some(offset) = offset.strip_prefix(SIGNS) else { return false };
+    let offset = offset.strip_prefix(SIGNS).unwrap_or(offset);
 
     let (hours, minutes) = offset.split_once(':').unwrap_or((offset, "00"));
     hours.len() <= 2 && hours.parse::<u8>().is_ok() && ["00", "15", "30", "45"].contains(&minutes)
@@ -65,7 +83,7 @@ mod tests {
 
     #[test]
     fn only_a_finite_set_of_names_counts_as_usual() {
-        for name in ["-3", "+05:30", "GMT+05:45", "UTC-12", "<+05:30>-05:30"] {
+        for name in ["-3", "UTC3", "05:30", "+05:30", "GMT+05:45", "UTC-12", "<+05:30>-05:30"] {
             assert!(is_usual_offset(name), "{name}");
         }
         for name in ["A-3", "+005", "+05:31", "+05:30:01", "UTC+3X", "<A>+3", "<A>3", "<+04>-05"] {

@@ -155,8 +155,10 @@ fn is_hard(type_oid: u32, error: &Error) -> bool {
         "0A000" => type_oid != oid::JSONPATH,
         "22003" => type_oid == oid::JSONPATH,
         "22023" | "42601" => names::kind_of(type_oid).is_some(),
-        // A value beyond a limit of its type has no detail, unlike a call that the gate has refused.
-        "54000" => error.detail().is_some(),
+        // A value beyond a limit of its type is invalid. Nothing is known of one that the node has refused to read.
+        "54000" => ["the arguments are too large", "too many different time zone"]
+            .iter()
+            .any(|start| error.message().starts_with(start)),
         // These say nothing of the text: no memory, no stack, a cancel, a failure of the system.
         state => ["08", "40", "53", "54", "57", "58", "XX"].contains(&&state[..2]),
     }

@@ -77,6 +77,8 @@ fn append_as_text(type_oid: u32, value: &Value, session: &dyn Session, out: &mut
             append(out, text.trim_end_matches(' ').as_bytes())
         }
         Value::Text(text) => append(out, text.as_bytes()),
+        // Unlike the output function of `inet`, that of `cidr` shows the length of every mask.
+        Value::Inet(_) => kernel::output(oid::CIDR, value, session, out),
         _ => kernel::output(type_oid, value, session, out),
     }
 }
