@@ -15,7 +15,7 @@ use kv::{
 };
 use node::PublicKv;
 use platform::MESSAGE_BYTES_MAX;
-use proto::wire::{KeyValue, ListResponse, ReadResponse};
+use proto::wire::{CompareAndSwapResponse, KeyValue, ListResponse, ReadResponse};
 use sql_port::{
     grpc_calls::{AnswerCharge, out_of_memory},
     long_message::MessageBudget,
@@ -134,6 +134,13 @@ impl<'a> AnswerBuilder<'a> {
             None => self.service.get(&namespace.name, keys).await,
         };
         Ok(found_pairs(keys, values.map_err(to_status)?))
+    }
+
+    /// Answers a CompareAndSwap that has changed nothing. It does not wait for room, because it holds the value.
+    pub fn mismatch(mut self, current: Option<Bytes>) -> Result<Response<CompareAndSwapResponse>, Status> {
+        let bytes = current.as_ref().map_or(0, Bytes::len) * ANSWER_COPIES;
+        self.charge.try_resize(bytes).map_err(|error| out_of_memory(&error))?;
+        Ok(self.into_response(CompareAndSwapResponse { swapped: false, current }))
     }
 
     /// Answers a List.

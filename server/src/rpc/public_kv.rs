@@ -211,9 +211,10 @@ impl PublicKv for Services {
         let CompareAndSwapRequest { namespace, key, expected, value } = request.into_inner();
         let core = self.public_kv()?;
         let swap = core.compare_and_swap(&namespace, &key, expected.as_ref(), value.as_ref());
-        let swapped = with_timeout(patience, swap).await?;
-        let current = swapped.as_ref().err().cloned().flatten();
-        Ok(Response::new(CompareAndSwapResponse { swapped: swapped.is_ok(), current }))
+        match with_timeout(patience, swap).await? {
+            Ok(()) => Ok(Response::new(CompareAndSwapResponse { swapped: true, current: None })),
+            Err(current) => self.answer_builder()?.mismatch(current),
+        }
     }
 
     async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
