@@ -38,6 +38,9 @@ const SMALL_BYTES: usize = 512 << 10;
 /// What a statement is taken to hold beside its rows, in bytes: a page of its scan, and its operators.
 const SCAN_BYTES: usize = 1 << 20;
 
+/// A result whose batches have at most this many bytes is not refused for a burst of others.
+const ORDINARY_BATCH_BYTES: usize = 256 << 10;
+
 static RESULT_BYTES: AtomicUsize = AtomicUsize::new(0);
 static UPLOAD_BYTES: AtomicUsize = AtomicUsize::new(0);
 
@@ -141,7 +144,8 @@ impl Backlog {
         let others_bytes = self.others_bytes();
         // The statements of a burst go on reading ahead after they have been counted, so they are stopped early.
         let is_burst = self.direction == Direction::ToClient && others_bytes > meter.limit_bytes() / 2;
-        if is_burst && meter.pressure(0).0 == MemoryPressure::Critical {
+        let is_large = self.bytes > statement_bytes(ORDINARY_BATCH_BYTES);
+        if is_burst && is_large && meter.pressure(0).0 == MemoryPressure::Critical {
             return true;
         }
         others_bytes > meter.limit_bytes() / 4 && meter.lacks(0)

@@ -81,11 +81,15 @@ impl MessageBudget {
             }
         }
 
-        // If two steps' worth of other messages do not make room for the charge, then its group is at its own limit.
+        // The charge may be refused for what its own group holds. So a message that advances gives way only while
+        // messages take much memory, and no more go than would make room for one step.
+        let is_crowded = self.reserved_bytes() > self.total_bytes / 2;
         let mut evicted_bytes = 0;
         while buffer.lock().as_mut().is_some_and(|buffer| buffer.charge.try_resize(bytes).is_err()) {
-            let may_evict =
-                |stalest: &MemoryReservation| evicted_bytes < 2 * STEP_BYTES && !Arc::ptr_eq(&stalest.buffer, buffer);
+            let may_evict = |stalest: &MemoryReservation| {
+                let is_in_the_way = is_crowded || stalest.advanced_at.elapsed() >= STALE_AFTER;
+                is_in_the_way && evicted_bytes < 2 * STEP_BYTES && !Arc::ptr_eq(&stalest.buffer, buffer)
+            };
             let Some(bytes) = self.evict_stalest_if(may_evict) else { return false };
             evicted_bytes += bytes;
         }

@@ -120,16 +120,15 @@ impl ColumnarRun for PlanRun {
     fn start(&mut self) -> BoxFuture<'_, SqlResult<bool>> {
         Box::pin(async {
             self.has_started = true;
-            if self.logical.is_infallible() {
-                match scan_turns::try_stream() {
-                    Ok(turn) => self.turn = turn,
-                    Err(error) => {
-                        self.failure = Some(error);
-                        return Ok(false);
-                    }
+            let streams = self.logical.is_infallible();
+            let turn =
+                if streams { scan_turns::try_stream() } else { scan_turns::await_turn(&self.logical.plan).await };
+            match turn {
+                Ok(turn) => self.turn = turn,
+                Err(error) => {
+                    self.failure = Some(error);
+                    return Ok(false);
                 }
-            } else {
-                self.turn = scan_turns::await_turn(&self.logical.plan).await;
             }
 
             let mut outcome = self.attempt().await;

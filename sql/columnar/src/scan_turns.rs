@@ -11,7 +11,7 @@ use std::{sync::LazyLock, time::Duration};
 
 use catalog::error::SqlResult;
 use datafusion::{common::tree_node::TreeNodeRecursion, logical_expr::LogicalPlan};
-use table::memory::{self, MemoryPressure};
+use table::memory::{self, MemoryPressure, Meter};
 use tokio::{
     sync::{Mutex, Semaphore, SemaphorePermit},
     time::timeout,
@@ -25,6 +25,8 @@ const RUN_BYTES: usize = 24 << 20;
 const LARGE_SCAN_BYTES: f64 = 4e6;
 /// The pause between two starts without a turn. In that time the memory of the first one shows.
 const EXTRA_START_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a run waits for its turn. Memory may stay short, and those that have a turn may wait for runs of their own.
+const MAX_WAIT: Duration = Duration::from_secs(20);
 
 static STREAMS: LazyLock<Semaphore> = LazyLock::new(turns);
 static LARGE_RUNS: LazyLock<Semaphore> = LazyLock::new(turns);
@@ -43,11 +45,14 @@ pub fn try_stream() -> SqlResult<Turn> {
     STREAMS.try_acquire().map(Some).map_err(|_| memory::out_of_memory())
 }
 
-/// Waits until a run of `plan` that does not stream may start.
-pub async fn await_turn(plan: &LogicalPlan) -> Turn {
-    static QUEUE: Mutex<()> = Mutex::const_new(());
-    let meter = memory::meter().filter(|_| scanned_bytes(plan) >= LARGE_SCAN_BYTES)?;
+/// Waits until a run of `plan` that does not stream may start. Fails with 53200 after [`MAX_WAIT`].
+pub async fn await_turn(plan: &LogicalPlan) -> SqlResult<Turn> {
+    let Some(meter) = memory::meter().filter(|_| scanned_bytes(plan) >= LARGE_SCAN_BYTES) else { return Ok(None) };
+    timeout(MAX_WAIT, queue_for_turn(meter)).await.map_err(|_| memory::out_of_memory())
+}
 
+async fn queue_for_turn(meter: &dyn Meter) -> Turn {
+    static QUEUE: Mutex<()> = Mutex::const_new(());
     let _first_in_queue = QUEUE.lock().await;
     loop {
         if let Ok(turn) = timeout(EXTRA_START_INTERVAL, LARGE_RUNS.acquire()).await {

@@ -2,7 +2,10 @@
 
 use pg::{Value, eval::value_bytes};
 
-use crate::session::{ClientRequestInProgress, Session};
+use crate::{
+    plan::PlanKind,
+    session::{ClientRequestInProgress, Session},
+};
 
 /// Approximate size in bytes of a batch of result rows. A statement can be retried until its first batch is sent.
 const RESULT_BATCH_BYTES: usize = 512 << 10;
@@ -54,7 +57,8 @@ impl Session {
             ClientRequestInProgress::Simple(queue) => queue.running_portal(),
             ClientRequestInProgress::Nothing | ClientRequestInProgress::Batch(_) => None,
         };
-        portal.is_none_or(|portal| portal.plan.writes)
+        // Any other plan may write through a function, or through the statement that it runs.
+        !portal.is_some_and(|portal| matches!(portal.plan.kind, PlanKind::Key(..)) && !portal.plan.writes)
     }
 
     /// Drops the responses that [`Session::next`] has not returned yet, with the statement that computes them. The
