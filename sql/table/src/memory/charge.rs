@@ -216,7 +216,7 @@ pub(super) fn check_bounds(group: &GroupMemory, priority: Priority) -> Result<()
 /// Checks, by a measurement, that a group which keeps much leaves room for the statements of others. The stores take a
 /// varying part of the process, and no count is exact.
 pub(super) fn check_crowding(group: &GroupMemory, priority: Priority) -> Result<(), Shortage> {
-    let keeps_much = group.charged_bytes() > process::limit_bytes() / 4;
+    let keeps_much = group.kept_bytes() > process::limit_bytes() / 4;
     if keeps_much && process::is_crowded(priority) { Err(Shortage::Share) } else { Ok(()) }
 }
 

@@ -93,6 +93,11 @@ impl GroupMemory {
         self.message_bytes.load(Relaxed) + self.kept_bytes.load(Relaxed)
     }
 
+    /// Returns the part of [`Self::charged_bytes`] that outlasts statements.
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.kept_bytes.load(Relaxed)
+    }
+
     /// Returns `flaredb.memory_limit`, or `usize::MAX`.
     pub(super) fn limit_bytes(&self) -> usize {
         self.limit.load(Relaxed).try_into().unwrap_or(usize::MAX)

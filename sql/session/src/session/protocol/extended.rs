@@ -268,6 +268,9 @@ impl Session {
         };
 
         if matches!(portal.progress, PortalState::New) {
+            if name.is_empty() {
+                portal.memory.set(0);
+            }
             self.log().log_statement(&portal);
             self.audit.begin_statement();
             portal.is_paged = max_rows > 0;

@@ -120,7 +120,7 @@ pub(crate) struct Portal {
     pub counted_run: Option<StatementStatsRecorder>,
     /// The number of savepoints that existed when the portal started. ROLLBACK TO any of them closes the portal.
     pub savepoints: usize,
-    /// Empty unless the portal has a name.
+    /// The unnamed portal counts only if it has long parameters, and only until it runs.
     pub memory: KeptMemory,
 }
 

@@ -58,8 +58,8 @@ impl Portals {
     pub fn bind(&mut self, name: &str, mut portal: Portal) -> SqlResult<()> {
         if !name.is_empty() {
             self.check_new_name(name)?;
-            portal.keep(name)?;
         }
+        portal.keep(name)?;
         self.0.insert(name.to_owned(), portal);
         Ok(())
     }

@@ -90,6 +90,10 @@ impl Portal {
     /// Counts the portal for its session, which stores it under `name`. Fails with 53200.
     pub(super) fn keep(&mut self, name: &str) -> SqlResult<()> {
         let parameter_bytes: usize = self.params.iter().map(|datum| size_of::<Datum>() + datum.heap_bytes()).sum();
+        if name.is_empty() && parameter_bytes <= GUARANTEED_SESSION_BYTES {
+            return Ok(());
+        }
+
         // A cursor has a statement of its own.
         let statement_bytes = if self.prepared.memory.kept.is_none() { self.prepared.bytes() } else { 0 };
         let bytes = ENTRY_BYTES + name.len() + size_of::<Self>() + RUNNING_BYTES + self.formats.len();

@@ -8,7 +8,11 @@ use table::memory::MemoryUse;
 
 use crate::{
     plan::{PlanKind, StatementPlan},
-    session::{Session, SessionView, protocol::portal::Portal, transaction::TransactionState},
+    session::{
+        Session, SessionView,
+        protocol::portal::{Portal, PortalResultDelivery},
+        transaction::TransactionState,
+    },
 };
 
 impl Session {
@@ -102,6 +106,8 @@ fn memory_use_of(portal: &Portal) -> MemoryUse {
     let utility = portal.prepared.utility.as_ref();
     match portal.plan.kind {
         _ if portal.plan.frees_memory() => MemoryUse::Frees,
+        // The connection's task frees the batches of Flight SQL.
+        _ if portal.result_form != PortalResultDelivery::Rows => MemoryUse::HandsOff,
         PlanKind::Copy(_) | PlanKind::CreateAs(_) | PlanKind::Define(_) => MemoryUse::HandsOff,
         // That is all but SET and the like.
         PlanKind::Utility if utility.is_some_and(|statement| statement.needs_thread()) => MemoryUse::HandsOff,
