@@ -45,8 +45,7 @@ fn part(type_oid: u32, text: &str, type_mod: i32, session: &dyn Session) -> Resu
 
 fn array(element_type: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
     let delimiter = kernel::type_row(element_type).map_or(b',', |row| row.delim);
-    let most_elements = text.matches(char::from(delimiter)).count() + 1;
-    interrupt::allocate(2 * (most_elements * ELEMENT_BYTES + text.len()))?;
+    interrupt::allocate(2 * (element_count(text, delimiter)? * ELEMENT_BYTES + text.len()))?;
 
     // The parser passes on only errors of its own type.
     let mut failure = None;
@@ -60,6 +59,25 @@ fn array(element_type: u32, text: &str, type_mod: i32, session: &dyn Session) ->
         Some(error) => Err(error),
         None => Ok(Value::Array(Box::new(array?))),
     }
+}
+
+/// Returns how many elements an array literal has at most.
+fn element_count(text: &str, delimiter: u8) -> Result<usize> {
+    let mut count = 1;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+    for piece in text.as_bytes().chunks(kernel::text_buffer::PIECE_BYTES) {
+        interrupt::step(piece.len())?;
+        for &byte in piece {
+            match byte {
+                _ if is_escaped => is_escaped = false,
+                b'\\' => is_escaped = true,
+                b'"' => is_quoted = !is_quoted,
+                _ => count += usize::from(byte == delimiter && !is_quoted),
+            }
+        }
+    }
+    Ok(count)
 }
 
 fn record(relation: &catalog::Relation, text: &str, session: &dyn Session) -> Result<Value> {

@@ -8,8 +8,8 @@ use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::Value;
 
-use super::{EPSILON, Point, call_kernel, coordinates, holds, points_of, wrong_arguments};
-use crate::{interrupt, native::cost::size_of_arguments};
+use super::{EPSILON, Point, call_kernel, coordinates, holds, holds_for_boxes, points_of, wrong_arguments};
+use crate::interrupt;
 
 /// The `pg_proc.oid` of the borrowed kernels.
 const POINT_EQ: u32 = 135;
@@ -17,7 +17,6 @@ const BOX_CONTAIN: u32 = 187;
 const LSEG_INTERPT: u32 = 362;
 const ON_PS: u32 = 369;
 const POLY_CONTAIN_PT: u32 = 1428;
-const POLY_BOX: u32 = 1446;
 
 type Segment = [Point; 2];
 
@@ -127,12 +126,7 @@ impl Outer<'_> {
 }
 
 fn encloses(call: &Call<'_>, outer: &Value, inner: &Value) -> Result<bool> {
-    let box_of = |polygon| {
-        let polygon = std::slice::from_ref(polygon);
-        interrupt::allocate(4 * size_of_arguments(polygon))?;
-        call_kernel(POLY_BOX, call, polygon)
-    };
-    if !holds(BOX_CONTAIN, call, &[box_of(outer)?, box_of(inner)?])? {
+    if !holds_for_boxes(BOX_CONTAIN, call, outer, inner)? {
         return Ok(false);
     }
 

@@ -6,10 +6,11 @@ use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::Value;
 
-use super::{Point, call_kernel, holds, is_closed, points_of, wrong_arguments};
+use super::{Point, call_kernel, holds, holds_for_boxes, is_closed, points_of, wrong_arguments};
 use crate::{interrupt, native::cost::size_of_arguments};
 
 /// The `pg_proc.oid` of the borrowed kernels.
+const BOX_OVERLAP: u32 = 125;
 const PATH_INTER: u32 = 973;
 const PATH_DISTANCE: u32 = 370;
 const POLY_OVERLAP: u32 = 346;
@@ -71,7 +72,8 @@ fn distance(call: &Call<'_>, pieces: &[Vec<Value>; 2]) -> Result<Value> {
 }
 
 pub(super) fn paths_intersect(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    intersect(call, &pieces_of_both(arguments)?).map(Value::Bool)
+    let [left, right] = arguments else { return Err(wrong_arguments()) };
+    Ok(Value::Bool(holds_for_boxes(BOX_OVERLAP, call, left, right)? && intersect(call, &pieces_of_both(arguments)?)?))
 }
 
 pub(super) fn path_distance(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -82,6 +84,9 @@ fn overlap(call: &Call<'_>, arguments: &[Value]) -> Result<bool> {
     let [left, right] = arguments else { return Err(wrong_arguments()) };
     if points_of(left)?.len().max(points_of(right)?.len()) <= PIECE_EDGES {
         return holds(POLY_OVERLAP, call, arguments);
+    }
+    if !holds_for_boxes(BOX_OVERLAP, call, left, right)? {
+        return Ok(false);
     }
 
     // If no edges meet, the polygons overlap only if one lies inside of the other.

@@ -99,6 +99,20 @@ fn holds(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<bool> {
     Ok(call_kernel(function, call, arguments)? == Value::Bool(true))
 }
 
+/// Applies a test of two boxes to those around two paths or polygons.
+fn holds_for_boxes(test: u32, call: &Call<'_>, one: &Value, other: &Value) -> Result<bool> {
+    /// The `pg_proc.oid` of `box(polygon)`.
+    const POLY_BOX: u32 = 1446;
+
+    let box_of = |shape| {
+        let points = points_of(shape)?;
+        interrupt::allocate(4 * size_of_val(points))?;
+        let polygon = [&(points.len() as i32).to_be_bytes(), points.as_flattened()].concat();
+        call_kernel(POLY_BOX, call, &[Value::Bytea(polygon)])
+    };
+    holds(test, call, &[box_of(one)?, box_of(other)?])
+}
+
 fn circle_polygon_cost(_: &Call<'_>, arguments: &[Value]) -> Estimate {
     /// The kernel refuses more before it allocates.
     const MAX_POINTS: i64 = 1 << 27;
