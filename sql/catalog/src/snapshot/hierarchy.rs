@@ -49,12 +49,17 @@ impl CatalogSnapshot {
 
     /// Returns whether a scan of the table `root` includes `table`, one of its descendants or itself.
     pub fn is_scanned_with(&self, table: &Table, root: u32) -> bool {
-        if table.id == root {
-            return true;
+        let mut unvisited = vec![table];
+        let mut seen_ids = BTreeSet::new();
+        while let Some(member) = unvisited.pop() {
+            if member.id == root {
+                return true;
+            }
+            if !self.omits_partition(member.id) && !self.is_other_temporary(member) {
+                let parents = member.family.parents.iter().filter(|id| seen_ids.insert(**id));
+                unvisited.extend(parents.filter_map(|id| self.by_id(*id)));
+            }
         }
-        let mut parents = table.family.parents.iter().filter_map(|id| self.by_id(*id));
-        !self.omits_partition(table.id)
-            && !self.is_other_temporary(table)
-            && parents.any(|parent| self.is_scanned_with(parent, root))
+        false
     }
 }

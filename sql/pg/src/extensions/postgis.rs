@@ -144,9 +144,13 @@ const MISSING_FUNCTIONS: &str = include_str!("postgis/missing_functions.txt");
 /// Returns whether a function is `find_srid`, or the one that it calls. They read only the catalog, so one result serves
 /// for all rows of a statement. Map servers call them in their filters.
 pub(crate) fn describes_column(function: u32) -> bool {
+    let is_own_schema = |schema: u32| {
+        crate::catalog::current().type_named(schema, GEOMETRY.name).is_some_and(|row| space_of(row.oid).is_some())
+    };
     crate::catalog::function(function).is_some_and(|row| {
         matches!(row.name.as_str(), "find_srid" | "_postgis_geometry_column")
             && row.volatility == crate::catalog::Volatility::Stable
+            && is_own_schema(row.namespace)
     })
 }
 

@@ -198,7 +198,8 @@ impl KeyedSource {
         };
 
         let mut rows = if self.cursor.ids.len() >= LARGE_SCAN_DESCRIPTORS {
-            recent_batches::get_or_build(&self.snapshot, self.table.name, ids, build)?
+            // Some builders show a default in place of what fails. An interrupt must not leave that for later scans.
+            recent_batches::get_or_build(&self.snapshot, self.table.name, ids, || pg::interrupt::shielded(build))?
         } else {
             Arc::new(build()?)
         };
