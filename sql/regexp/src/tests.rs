@@ -119,6 +119,14 @@ fn all_matches_take_linear_time() {
 }
 
 #[test]
+fn a_rejected_end_does_not_read_the_text_again() {
+    // The automata propose every stretch of two or more characters.
+    for source in ["(.)\\1+", "(.{1,2})(\\1+)"] {
+        assert_eq!(limited(source).count(&"abc".repeat(80), 0).ok(), Some(0), "{source}");
+    }
+}
+
+#[test]
 fn the_check_stops_long_work_and_large_results() {
     let text = "a".repeat(3_001) + "c";
     assert!(matches!(limited("^(a+)(a+)(a+)\\1\\2\\3c$").is_match(&text), Err(Error::Interrupted(_))));

@@ -8,16 +8,14 @@ use std::ops::Range;
 use super::{Search, positions::Positions};
 use crate::{
     Result,
-    automaton::{Link, Shape},
+    automaton::{Link, Part, Program, Shape},
     budget::BYTES_PER_STEP,
-    syntax::Quantifier,
+    syntax::{Preference, Quantifier},
 };
 
 impl Search<'_> {
     /// Like [`Search::find`]. It also sets the groups.
     pub(super) fn find_with_references(&mut self, from: usize) -> Result<Option<Range<usize>>> {
-        let program = self.program;
-        let preference = program.root.traits.preference();
         self.reset_groups()?;
 
         let mut next = from;
@@ -26,16 +24,32 @@ impl Search<'_> {
                 break;
             }
 
-            let mut rejected = None;
-            while let Some(end) = self.next_end(program.whole.ends, &(start..self.text.len()), preference, rejected)? {
-                if self.divide(&program.root, start..end)? {
-                    return Ok(Some(start..end));
-                }
-                rejected = Some(end);
+            if let Some(end) = self.match_end(start)? {
+                return Ok(Some(start..end));
             }
             next = start + 1;
         }
         Ok(None)
+    }
+
+    /// Returns the end of the preferred match that begins at `start`.
+    fn match_end(&mut self, start: usize) -> Result<Option<usize>> {
+        let Program { root, whole, .. } = self.program;
+        let rest = start..self.text.len();
+        let preference = root.traits.preference();
+
+        // The longest end is known only with all others. The shortest must not wait for them.
+        let mut all_ends = (preference == Preference::Longest).then(|| self.all_ends(whole.ends, &rest)).transpose()?;
+        let mut end = None;
+        loop {
+            end = match &mut all_ends {
+                Some(ends) => ends.pop(preference),
+                None => self.next_end(whole.ends, &rest, preference, end)?,
+            };
+            if end.map_or(Ok(true), |end| self.divide(root, start..end))? {
+                return Ok(end);
+            }
+        }
     }
 
     /// Returns true if PostgreSQL tries a match at the very end of the text, after all others have failed. It tries the
@@ -55,7 +69,7 @@ impl Search<'_> {
     #[inline(never)]
     pub(super) fn divide_chain_by_trials(&mut self, links: &[Link], stretch: Range<usize>) -> Result<bool> {
         // For each link that has been reached: its start, and the ends that are left to try.
-        let mut trials = vec![(stretch.start, self.possible_ends(&links[0], &stretch)?)];
+        let mut trials = vec![(stretch.start, self.possible_ends(links, &stretch)?)];
         while let Some(at) = trials.len().checked_sub(1) {
             let part = &links[at].piece.part;
             self.unset_groups(part)?;
@@ -71,13 +85,12 @@ impl Search<'_> {
             let rest = end..stretch.end;
             let next = &links[at + 1];
             if at + 2 < links.len() {
-                let ends = self.possible_ends(next, &rest)?;
+                let ends = self.possible_ends(&links[at + 1..], &rest)?;
                 self.budget.push(&mut trials, (end, ends))?;
                 continue;
             }
 
-            // Only after a reference is it unknown whether the NFA matches the rest.
-            let may_match = !matches!(part.shape, Shape::Reference { .. }) || self.spans(next.piece.ends, &rest)?;
+            let may_match = is_reference(&next.piece.part) || self.spans(next.piece.ends, &rest)?;
             if may_match && self.divide(&next.piece.part, rest)? {
                 return Ok(true);
             }
@@ -85,24 +98,29 @@ impl Search<'_> {
         Ok(false)
     }
 
-    /// Returns where a link can end so that the links after it may match the rest of the stretch. For a reference,
-    /// returns where it really ends.
+    /// Returns where the first of two or more links can end, without most ends at which the others cannot follow.
     #[inline(never)]
-    fn possible_ends(&mut self, link: &Link, stretch: &Range<usize>) -> Result<Positions> {
-        if let Shape::Reference { number, quantifier } = link.piece.part.shape {
+    fn possible_ends(&mut self, links: &[Link], stretch: &Range<usize>) -> Result<Positions> {
+        let Link { piece, rest_starts } = &links[0];
+        if let Shape::Reference { number, quantifier } = piece.part.shape {
             return self.reference_ends(number, quantifier, stretch);
         }
 
-        let own_ends = self.all_ends(link.piece.ends, stretch)?;
-        let mut ends = Positions::new(stretch.start);
-        if let Some(first) = own_ends.first_from(stretch.start) {
-            self.scan(link.rest_starts, stretch.end, first, |at| {
-                if own_ends.contains(at) {
-                    ends.insert(at);
-                }
-                true
-            })?;
+        // Reading the whole rest pays only if it may save trials that cost more than the comparison of a reference.
+        let own_ends = self.all_ends(piece.ends, stretch)?;
+        let Some(first) = own_ends.first_from(stretch.start) else { return Ok(own_ends) };
+        let has_choice = own_ends.first_from(first + 1).is_some();
+        if !piece.part.traits.has_references && (!has_choice || is_reference(&links[1].piece.part)) {
+            return Ok(own_ends);
         }
+
+        let mut ends = Positions::new(stretch.start);
+        self.scan(*rest_starts, stretch.end, first, |at| {
+            if own_ends.contains(at) {
+                ends.insert(at);
+            }
+            true
+        })?;
         Ok(ends)
     }
 
@@ -160,5 +178,15 @@ impl Search<'_> {
             }
         }
         Ok(Some(text.len() - letters.as_str().len()))
+    }
+}
+
+/// Returns true for a back reference, also in parentheses or repeated. Dividing such a part checks its whole stretch.
+fn is_reference(part: &Part) -> bool {
+    match &part.shape {
+        Shape::Reference { .. } => true,
+        Shape::Group { body, .. } => is_reference(body),
+        Shape::Loop { body, .. } => is_reference(&body.part),
+        Shape::Opaque | Shape::Chain(_) | Shape::Choice(_) => false,
     }
 }
