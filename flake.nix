@@ -66,7 +66,7 @@
             shellcheck
             ruff
             mypy
-            nodejs
+            nodejs_26
             actionlint
             cargo-deny
           ];

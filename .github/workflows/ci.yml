@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: ${{ github.event_name == 'schedule' && 240 || 90 }}
     env:
       SCRIPT: ${{ github.event_name == 'schedule' && '.ci/daily' || '.ci/run' }}
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v5
         with:

@@ -29,7 +29,7 @@ pub type CommandId = u64;
 #[derive(Debug, Default)]
 pub struct Latches {
     /// The queue of commands for each key hash. No queue is empty.
-    queues_by_key_hash: HashMap<u64, SmallVec<[CommandId; 2]>, BuildHasherDefault<KeyHasher>>,
+    queues_by_key_hash: HashMap<u64, SmallVec<CommandId, 2>, BuildHasherDefault<KeyHasher>>,
     queued_commands: BTreeMap<CommandId, Command>,
     /// The commands that are in no queue, with their keys. `None` stands for all keys.
     unqueued_bulk_commands: Vec<(CommandId, Option<KeySet>)>,

@@ -28,27 +28,33 @@ macro_rules! id {
 
 id!(
     /// A cluster's id, chosen at random when the cluster is created.
-    ClusterId, "c"
+    ClusterId,
+    "c"
 );
 id!(
     /// The id of a store: one node's storage engine, with all its replicas. Never 0.
-    StoreId, "s"
+    StoreId,
+    "s"
 );
 id!(
     /// The id of a region; never 0. Region 1 holds PD's state.
-    RegionId, "r"
+    RegionId,
+    "r"
 );
 id!(
     /// The id of one store's membership in one region. A store that rejoins after removal gets a new id. Never 0.
-    PeerId, "p"
+    PeerId,
+    "p"
 );
 id!(
     /// A Raft term.
-    Term, "t"
+    Term,
+    "t"
 );
 id!(
     /// The index of an entry in a region's Raft log. No entry has the index 0.
-    LogIndex, "i"
+    LogIndex,
+    "i"
 );
 
 /// The region that stores the placement driver's (PD's) state. Its leader acts as PD.

@@ -399,7 +399,7 @@ impl<'a> Reader<'a> {
     ) -> Result<(), MvccError> {
         // An engine key ends with the inverted timestamp, so that newer versions sort first.
         let engine_key = |ts: Timestamp| {
-            let mut engine_key = SmallVec::<[u8; 128]>::from_slice(key);
+            let mut engine_key = SmallVec::<u8, 128>::from(key);
             engine_key.extend_from_slice(&(!ts.0).to_be_bytes());
             engine_key
         };
@@ -433,7 +433,7 @@ impl<'a> Reader<'a> {
             shared_cursor.seek(&target)?.filter(|(engine_key, _)| **engine_key < *upper)
             && visit_record(engine_key, value)?
         {
-            target = SmallVec::from_slice(engine_key);
+            target = SmallVec::from(engine_key);
             target.push(0);
         }
         Ok(())

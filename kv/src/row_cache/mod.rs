@@ -104,7 +104,7 @@ struct FillWriteWatch {
 
 /// The first key of a segment (a cached key range), as its key in the B-tree. Most keys, even UUID keys, fit inline, so
 /// a lookup follows no extra pointers.
-type SegmentStartKey = SmallVec<[u8; 32]>;
+type SegmentStartKey = SmallVec<u8, 32>;
 
 /// The row cache: segments (cached key ranges) by their first key. Their ranges do not overlap.
 #[derive(Default)]
@@ -196,7 +196,7 @@ impl RowCache {
     fn pair_keys_with_segments<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = (&'k Bytes, Option<&Segment>)> {
         let mut last_segment: Option<&Segment> = None;
         keys.chunks(KEYS_PER_CPU_PREFETCH).flat_map(move |keys| {
-            let mut group = SmallVec::<[(&'k Bytes, Option<&Segment>); KEYS_PER_CPU_PREFETCH]>::new();
+            let mut group = SmallVec::<(&'k Bytes, Option<&Segment>), KEYS_PER_CPU_PREFETCH>::new();
             for key in keys {
                 if last_segment.is_none_or(|segment| !segment.range.contains(key)) {
                     last_segment = self.segment_containing(key);

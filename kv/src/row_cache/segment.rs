@@ -109,7 +109,7 @@ pub(super) fn prefetch_into_cpu_cache(group: &[(&Bytes, Option<&Segment>)]) {
         return;
     }
 
-    let mut positions = SmallVec::<[(&Segment, usize); KEYS_PER_CPU_PREFETCH]>::new();
+    let mut positions = SmallVec::<(&Segment, usize), KEYS_PER_CPU_PREFETCH>::new();
     for (key, segment) in group.iter().filter_map(|(key, segment)| Some((key, (*segment)?))) {
         let head = abbreviated_key(key, segment.prefix_len);
         positions.push((segment, segment.abbreviated_keys.partition_point(|stored_head| *stored_head < head)));

@@ -149,7 +149,7 @@ pub struct Grant {
 /// The lock holders and waiters of one row. The entry is removed when it has neither.
 #[derive(Debug, Default)]
 struct RowLockState {
-    holders: SmallVec<[LockHolder; 1]>,
+    holders: SmallVec<LockHolder, 1>,
     /// The waiting lock requests, in arrival order.
     wait_queue: Vec<LockHolder>,
     /// When the row was last checked for expired owners.

@@ -10,7 +10,7 @@ const INLINE: usize = 14;
 
 /// A set of registers. Its iterators yield them in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Columns(SmallVec<[ColumnId; INLINE]>);
+pub struct Columns(SmallVec<ColumnId, INLINE>);
 
 impl Columns {
     /// Creates an empty set.
@@ -73,7 +73,7 @@ impl Columns {
 
 impl FromIterator<ColumnId> for Columns {
     fn from_iter<I: IntoIterator<Item = ColumnId>>(columns: I) -> Self {
-        let mut all = SmallVec::<[ColumnId; INLINE]>::from_iter(columns);
+        let mut all = SmallVec::<ColumnId, INLINE>::from_iter(columns);
         all.sort_unstable();
         all.dedup();
         Columns(all)
@@ -94,7 +94,7 @@ impl<'a> Extend<&'a ColumnId> for Columns {
 
 impl IntoIterator for Columns {
     type Item = ColumnId;
-    type IntoIter = smallvec::IntoIter<[ColumnId; INLINE]>;
+    type IntoIter = smallvec::IntoIter<ColumnId, INLINE>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter()

@@ -18,7 +18,7 @@ use raftstore::{
     keys,
     verify::{differences, tree_of},
 };
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 pub use verify::Comparison;
 

@@ -7,7 +7,7 @@ use futures::future::{Either, select};
 use proto::{RegionId, StoreId, Term};
 use tokio::sync::oneshot;
 
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::SliceRandom};
 use rand_chacha::ChaCha8Rng;
 
 use crate::{

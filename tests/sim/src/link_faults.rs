@@ -11,7 +11,7 @@ use std::{
 };
 
 use proto::{PD_REGION, keyspace};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use crate::{

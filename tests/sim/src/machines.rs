@@ -8,7 +8,7 @@ use std::sync::{
 use parking_lot::Mutex;
 use proto::StoreId;
 use raftstore::{engine::memory::MemoryEngine, log::MemoryLog};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::{
     disk::Disk,

@@ -30,7 +30,7 @@ use raftstore::{
     log::LogEngine,
     snapshot::SnapshotInstaller,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Generates random conditions and expressions from the rules in `expressions.txt`.
 
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{

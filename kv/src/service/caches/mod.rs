@@ -115,7 +115,7 @@ impl Observer for Caches {
         let bounds_of =
             |chunk| if ops.len() > WRITE_OPS_PER_CACHE_CHECK { min_and_max_written_key(chunk) } else { None };
         let chunks =
-            SmallVec::<[_; 1]>::from_iter(ops.chunks(WRITE_OPS_PER_CACHE_CHECK).map(|chunk| (chunk, bounds_of(chunk))));
+            SmallVec::<_, 1>::from_iter(ops.chunks(WRITE_OPS_PER_CACHE_CHECK).map(|chunk| (chunk, bounds_of(chunk))));
 
         let mut blocks = self.blocks.lock();
         for (chunk, bounds) in &chunks {

@@ -8,7 +8,7 @@ use history::{Level, Outcome, Transaction};
 use kv::Clock;
 use platform::clock::{SystemClock, Tasks};
 use raftstore::{Instant, MonotonicClock};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::{Config, Error, Row};
 

@@ -7,7 +7,7 @@ const BITS: usize = u64::BITS as usize;
 /// A set of the relations of one join, as a bit set over their positions. It has no trailing zero words, so equal sets
 /// compare as equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ItemSet(SmallVec<[u64; 1]>);
+pub(super) struct ItemSet(SmallVec<u64, 1>);
 
 impl ItemSet {
     pub fn with(mut self, item: usize) -> Self {

@@ -33,10 +33,10 @@ struct KeyTarget {
 /// Decodes chosen columns of keys.
 #[derive(Clone, Debug, Default)]
 pub struct KeyDecoder {
-    columns: SmallVec<[KeyColumn; 2]>,
+    columns: SmallVec<KeyColumn, 2>,
     shards: Shards,
     /// The columns to decode, in key order.
-    targets: SmallVec<[KeyTarget; 2]>,
+    targets: SmallVec<KeyTarget, 2>,
 }
 
 impl KeyDecoder {

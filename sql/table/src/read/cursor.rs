@@ -54,7 +54,7 @@ pub struct IndexCursor {
     /// The read position in the first buffered scan response, in bytes.
     offset: usize,
     /// The rows that were fetched by key. The field `returned_count` counts how many of them the cursor has returned.
-    rows: SmallVec<[(Bytes, Bytes); 1]>,
+    rows: SmallVec<(Bytes, Bytes), 1>,
     returned_count: usize,
     /// Whether the scan returns index entries whose rows must still be fetched.
     fetches_rows: bool,
@@ -198,8 +198,8 @@ pub struct IndexRead<'a> {
 /// Keys to fetch in one request. `cursor_indexes` holds, for each key, the position of the cursor that gets the result.
 #[derive(Default)]
 struct KeyBatch {
-    keys: SmallVec<[Bytes; 4]>,
-    cursor_indexes: SmallVec<[usize; 4]>,
+    keys: SmallVec<Bytes, 4>,
+    cursor_indexes: SmallVec<usize, 4>,
     /// The buffer from which the keys in `keys` are cut, to save one allocation per key.
     buffer: BytesMut,
 }
@@ -217,7 +217,7 @@ impl KeyBatch {
     }
 
     async fn get(self, txn: &Txn) -> SqlResult<impl Iterator<Item = ((usize, Bytes), Option<Bytes>)> + use<>> {
-        let values: SmallVec<[Option<Bytes>; 1]> = match &self.keys[..] {
+        let values: SmallVec<Option<Bytes>, 1> = match &self.keys[..] {
             [] => SmallVec::new(),
             keys if let Some(values) = txn.get_cached(keys) => values.into(),
             [key] => [Box::pin(txn.get(key)).await?].into(),
@@ -346,8 +346,8 @@ impl IndexRead<'_> {
             return Ok(());
         }
 
-        let mut spans = SmallVec::<[KeyRange; 1]>::new();
-        let mut counts = SmallVec::<[usize; 2]>::new();
+        let mut spans = SmallVec::<KeyRange, 1>::new();
+        let mut counts = SmallVec::<usize, 2>::new();
         for cursor in cursors.iter_mut() {
             let room = if cursor.pages.is_empty() { MAX_KEYS - spans.len() } else { 0 };
             let count = cursor.ranges.len().min(cursor.page_rows()).min(room);

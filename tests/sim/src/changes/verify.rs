@@ -9,7 +9,7 @@ use raftstore::{
     StoreHandle,
     verify::{HashedReplica, differences},
 };
-use rand::Rng;
+use rand::RngExt;
 
 use super::{LedRegion, PATIENCE, RegionChanger};
 use crate::runtime::Owner;

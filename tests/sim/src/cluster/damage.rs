@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use node::{identity::Identity, replacement};
 use proto::{KeyRange, PD_REGION, wire::StoreIdentity};
 use raftstore::{Planted, damage::Severity, engine::Engine};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{

@@ -21,7 +21,7 @@ use proto::{
     },
 };
 use raftstore::{StoreConfig, StoreCore, StoreHandle, Transport, snapshot::OutgoingSnapshot};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{
     Bug, Cluster, Settings, SystemUnderTest,
@@ -58,7 +58,7 @@ pub trait Application: Send + Sync + 'static {
     type Client: Clone + Send + 'static;
     /// Returns the kv client's configuration each time a node boots. The caller then sets the seed and any injected
     /// bug.
-    fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
+    fn client_config(&self, _: &mut dyn rand::Rng) -> kv::ClientConfig {
         kv::ClientConfig::default()
     }
     /// Whether the kv client keeps its configured threshold for run locks, which no workload would reach.
@@ -194,7 +194,7 @@ impl<T: Application> Nodes<T> {
         }
     }
 
-    pub(super) fn config(cluster: &Cluster<Self>, index: NodeIndex, rng: &mut impl Rng) -> NodeConfig {
+    pub(super) fn config(cluster: &Cluster<Self>, index: NodeIndex, rng: &mut impl RngExt) -> NodeConfig {
         let bug = cluster.settings.bug;
         let client = cluster.software.application.client_config(rng);
         let run_keys = if cluster.software.application.keeps_run_keys() { client.run_keys } else { RUN_KEYS };

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use node::{identity::Identity, replacement};
 use proto::PD_REGION;
 use raftstore::{Planted, engine::Engine, read_errors::ReadRetry};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{

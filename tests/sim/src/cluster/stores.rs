@@ -18,7 +18,7 @@ use raftstore::{
     LogBounds, ProposeError, StoreConfig, StoreCore, StoreHandle, Target, Transport, bootstrap,
     snapshot::OutgoingSnapshot,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{Bug, Cluster, Settings, SystemUnderTest};
@@ -91,7 +91,7 @@ impl SystemUnderTest for Stores {
     fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> Arc<StoreHost> {
         let node = machine.node;
         let mut rng = cluster.world.rng(&format!("store {:?}", machine.owner));
-        let config = config(node, cluster.settings.bug, rand::Rng::random(&mut rng));
+        let config = config(node, cluster.settings.bug, rand::RngExt::random(&mut rng));
         let engine = Arc::new(machine.engine.clone());
         bootstrap(&*engine, &*machine.log, store_of(node), &cluster.software.regions)
             .expect("the first regions are written");

@@ -16,7 +16,7 @@ use raftstore::{
     engine::{Engine, memory::MemoryEngine},
     log::MemoryLog,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{

@@ -9,7 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use super::world::Owner;
 
@@ -80,7 +80,7 @@ impl Executor {
     }
 
     /// Polls ready tasks in random order until none is ready. Fails if a task panics, or keeps waking itself.
-    pub(super) fn run_until_idle(&self, rng: &mut impl Rng) -> Result<(), String> {
+    pub(super) fn run_until_idle(&self, rng: &mut impl RngExt) -> Result<(), String> {
         for _ in 0..POLLS_MAX {
             let id = {
                 let mut ready = self.ready.0.lock();

@@ -13,7 +13,7 @@ use catalog::error::{SqlError, SqlState};
 use gateway::advisory::{AdvisoryRequest, Name, Scope, SessionAdvisoryLocks};
 use parking_lot::Mutex;
 use proto::keyspace;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{Connection, SessionActions, SqlClient};

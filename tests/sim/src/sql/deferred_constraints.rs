@@ -9,7 +9,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use catalog::error::SqlError;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
@@ -46,7 +46,7 @@ enum Action {
     Look,
 }
 
-fn random_action(rng: &mut impl Rng) -> Action {
+fn random_action(rng: &mut impl RngExt) -> Action {
     let [a, b] = [0; 2].map(|_| rng.random_range(0..ROWS));
     let [x, y, z] = [0; 3].map(|_| rng.random_range(0..VALUES));
     let column = rng.random_range(0..MOVE.len());

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use catalog::error::SqlError;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};

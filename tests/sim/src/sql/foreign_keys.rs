@@ -10,7 +10,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use catalog::error::{SqlError, SqlState};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
@@ -78,7 +78,7 @@ enum Action {
     Look,
 }
 
-fn random_action(rng: &mut impl Rng) -> Action {
+fn random_action(rng: &mut impl RngExt) -> Action {
     let parent = rng.random_range(0..PARENTS);
     let other = rng.random_range(0..PARENTS);
     // For half of the parent rows, put most children into the table with ON DELETE CASCADE. Deleting such a parent

@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, time::Duration};
 use catalog::error::{SqlError, SqlState};
 use parking_lot::Mutex;
 use proto::keyspace::{SQL_KEYSPACE, index_prefix};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Connection, FIRST_STORAGE_ID, SessionActions, SqlClient, connection::is_commit_unknown, row_key};
 use crate::{runtime::World, workload::SessionEnvironment};

@@ -20,7 +20,7 @@ use std::{
 
 use catalog::error::{SqlError, SqlState};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::error::SqlError;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{Connection, SessionActions, SqlClient};

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use catalog::error::SqlError;
 use history::{FORMAT, Guarantee, Header, History, Level, Operation, Outcome, Transaction};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{Connection, FIRST_STORAGE_ID, SessionActions, SqlClient, connection::is_commit_unknown};

@@ -16,7 +16,7 @@ use std::{
 
 use catalog::error::{SqlError, SqlState};
 use parking_lot::Mutex;
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 
 use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};

@@ -38,7 +38,7 @@ use catalog::store::ids::InitialCounters;
 use futures::future::BoxFuture;
 use gateway::{Gateway, config::GatewayConfig};
 use proto::keyspace::{self, SQL_KEYSPACE};
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 use table::spill::SpillSpace;
 
@@ -117,7 +117,7 @@ pub enum Gateways {
 impl Application for Gateways {
     type Client = SqlClient;
 
-    fn client_config(&self, rng: &mut dyn RngCore) -> kv::ClientConfig {
+    fn client_config(&self, rng: &mut dyn Rng) -> kv::ClientConfig {
         let mut patient = kv::ClientConfig { keys_per_fill: KEYS_PER_FILL, ..kv::ClientConfig::default() };
         if *self == Gateways::EarlyFlush && rng.random_bool(0.5) {
             patient.flush_keys = EARLY_FLUSH_KEYS;

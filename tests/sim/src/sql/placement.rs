@@ -25,7 +25,7 @@ use proto::{
     keyspace::{FIRST_USER_TABLE, LAST_TABLE, SQL_KEYSPACE, table_prefix},
     wire::{PeerRole, RegionStatus},
 };
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{

@@ -12,7 +12,7 @@ use std::{
 
 use catalog::error::{SqlError, SqlState};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};

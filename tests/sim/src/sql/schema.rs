@@ -20,7 +20,7 @@ use catalog::{
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{Connection, SqlClient, connection::is_commit_unknown};

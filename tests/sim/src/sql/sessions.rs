@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use catalog::error::SqlError;
 use futures::future::BoxFuture;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::SqlClient;

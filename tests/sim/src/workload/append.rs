@@ -21,7 +21,7 @@ use history::{FORMAT, Guarantee, Header, History, Level, Operation, Outcome, Tra
 use kv::{Client, CommitOptions, CommitTsFloor, Error, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use parking_lot::Mutex;
 use proto::{KeyRange, keyspace};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{SessionEnvironment, Workload};

@@ -17,7 +17,7 @@ use proto::{
     keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix},
     wire::{GetResponse, Interval, KeyValue},
 };
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{SessionEnvironment, Workload};

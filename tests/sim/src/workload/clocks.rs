@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use kv::{Client, Error};
 use parking_lot::Mutex;
 use proto::Timestamp;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{

@@ -17,7 +17,7 @@ use proto::{
     KeyRange, Timestamp,
     keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix, index_range},
 };
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{SessionEnvironment, Workload};
@@ -55,7 +55,7 @@ pub struct FeedApplication;
 impl Application for FeedApplication {
     type Client = kv::Client;
 
-    fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
+    fn client_config(&self, _: &mut dyn rand::Rng) -> kv::ClientConfig {
         kv::ClientConfig { spill_bytes: 250, flush_keys: 1, ..kv::ClientConfig::default() }
     }
 

@@ -46,7 +46,7 @@ pub struct SpillingApplication;
 impl Application for SpillingApplication {
     type Client = LargeClient;
 
-    fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
+    fn client_config(&self, _: &mut dyn rand::Rng) -> kv::ClientConfig {
         // These tiny limits make a transaction flush its writes to the stores before it commits. One buffered write
         // starts a background flush, and a few more force a synchronous one.
         kv::ClientConfig { spill_bytes: 250, flush_keys: 1, spill_rows: 0, ..kv::ClientConfig::default() }

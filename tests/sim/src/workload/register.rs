@@ -10,7 +10,7 @@ use history::linearizable::{
 };
 use parking_lot::Mutex;
 use proto::keyspace;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{SessionEnvironment, Workload, cached_reads};

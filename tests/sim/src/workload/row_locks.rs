@@ -20,7 +20,7 @@ use futures::future::BoxFuture;
 use kv::{Client, CommitOptions, Error, OnLocked, RowLock, RowLockMode, Txn};
 use parking_lot::Mutex;
 use proto::keyspace;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{SessionEnvironment, Workload};

@@ -11,7 +11,7 @@ use proto::{
     KeyRange, keyspace,
     wire::{SequenceDefinition, SequenceRequest},
 };
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{SessionEnvironment, Workload};

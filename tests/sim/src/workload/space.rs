@@ -16,7 +16,7 @@ use kv::{
 use node::PublicKv;
 use parking_lot::Mutex;
 use proto::keyspace::FIRST_USER_TABLE;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::register::{KEYS, ReadMethod, Registers, WriteOutcome};

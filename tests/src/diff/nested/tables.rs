@@ -3,7 +3,7 @@
 //! A scan gives one batch for each region, and deals the regions out to its partitions. So a dozen rows in several
 //! regions are enough to make operators merge partitions and batches. One large table fills whole batches.
 
-use rand::{Rng, SeedableRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 
 /// The columns of every table. `id` is unique, `b` has values of `id`, and the others repeat a few values.

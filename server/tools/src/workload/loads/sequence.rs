@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use history::Operation;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;
 

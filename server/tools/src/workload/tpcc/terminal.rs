@@ -7,7 +7,7 @@ use history::Outcome;
 use kv::Clock;
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::timeout;
 
 use super::{

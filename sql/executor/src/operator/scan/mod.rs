@@ -42,7 +42,7 @@ const MAX_PREFETCH_HINTS: usize = 2048;
 /// A future rescan that a lookup join has announced through `prefetch`.
 struct PrefetchHint {
     /// The serialized values of the outer row's columns, which identify the rescan when it starts.
-    outer_values: SmallVec<[u8; 24]>,
+    outer_values: SmallVec<u8, 24>,
     /// The error from evaluating the rescan's index bounds, if any. It is raised only if the rescan takes place.
     deferred_error: Option<Box<SqlError>>,
 }
@@ -207,10 +207,8 @@ impl Operator for ScanState {
         // The outer row's values let the rescan find its cursor in the queue.
         self.outer_values_buffer.clear();
         execution.serialize(&node.header.outer_columns, &mut self.outer_values_buffer);
-        self.prefetch_hints.push_back(PrefetchHint {
-            outer_values: SmallVec::from_slice(&self.outer_values_buffer),
-            deferred_error: error,
-        });
+        self.prefetch_hints
+            .push_back(PrefetchHint { outer_values: SmallVec::from(&self.outer_values_buffer), deferred_error: error });
         self.prefetched_cursors.push_back(cursor);
     }
 }

@@ -103,8 +103,8 @@ struct SpanBoundary {
     suffix: BytesMut,
 }
 
-type EncodedKeys = SmallVec<[BytesMut; 1]>;
-type SpanBoundaries = SmallVec<[SpanBoundary; 4]>;
+type EncodedKeys = SmallVec<BytesMut, 1>;
+type SpanBoundaries = SmallVec<SpanBoundary, 4>;
 
 impl KeyValues {
     /// Returns whether the condition allows exactly one value for the column.
@@ -240,7 +240,7 @@ fn enum_label_ranges(
 
     for bound in bounds {
         let KeyBound::Compare(strategy, values) = bound else { continue };
-        let values: SmallVec<[Value; 2]> =
+        let values: SmallVec<Value, 2> =
             values.iter().map(|value| value.eval(environment)).collect::<pg::Result<_>>()?;
         let Some(border) = column.label_position(&values[0]) else { return Ok(Vec::new()) };
         labels.retain(|(position, _)| *position == border || strategy.accepts(position.cmp(&border)));
@@ -267,7 +267,7 @@ fn boundaries_around(suffix: &[u8]) -> [SpanBoundary; 2] {
 
 fn push_comparison_boundary(
     strategy: Strategy,
-    values: SmallVec<[Value; 2]>,
+    values: SmallVec<Value, 2>,
     columns: &[KeyType],
     cuts: &mut SpanBoundaries,
 ) -> SqlResult<bool> {

@@ -33,7 +33,7 @@ pub(super) struct ParentKeys {
     /// The distinct keys, as values of the referenced columns.
     pub keys: Vec<Vec<Datum>>,
     /// For each child, the positions in `keys` of those that equal its values.
-    places: Vec<SmallVec<[usize; 1]>>,
+    places: Vec<SmallVec<usize, 1>>,
 }
 
 impl ParentKeys {

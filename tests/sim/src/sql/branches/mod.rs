@@ -30,7 +30,7 @@ use catalog::{
 };
 use parking_lot::Mutex;
 use proto::keyspace::{SQL_KEYSPACE, index_range};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 
 use self::{

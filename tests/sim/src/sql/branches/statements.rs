@@ -13,7 +13,7 @@
 use std::ops::Range;
 
 use catalog::error::SqlState;
-use rand::Rng;
+use rand::RngExt;
 
 use super::model::Version;
 
@@ -76,24 +76,24 @@ fn code(id: i64, amount: i64) -> i64 {
     id * CODE_STEP + amount
 }
 
-fn random_head(rng: &mut impl Rng) -> i64 {
+fn random_head(rng: &mut impl RngExt) -> i64 {
     rng.random_range(IDS) / GROUP * GROUP
 }
 
 /// Draws the id of a row that may be written.
-pub(super) fn random_member(rng: &mut impl Rng) -> i64 {
+pub(super) fn random_member(rng: &mut impl RngExt) -> i64 {
     random_head(rng) + rng.random_range(1..GROUP)
 }
 
 /// Draws the ids of some whole groups.
-pub(super) fn random_range(rng: &mut impl Rng) -> Range<i64> {
+pub(super) fn random_range(rng: &mut impl RngExt) -> Range<i64> {
     let start = random_head(rng);
     start..IDS.end.min(start + SCAN_IDS)
 }
 
 /// Draws a write of the row `id`, and returns it with the row's next version. Unless it deletes the row, it sets
 /// `amount`.
-pub(super) fn random_write(rng: &mut impl Rng, id: i64, before: Version, amount: i64) -> (Statement, Version) {
+pub(super) fn random_write(rng: &mut impl RngExt, id: i64, before: Version, amount: i64) -> (Statement, Version) {
     let has_note = id % 16 == 2;
     let Some(old_amount) = before else {
         let parameters = vec![id, amount, code(id, amount), id - id % GROUP, id % GROUP];
@@ -116,7 +116,7 @@ pub(super) fn random_write(rng: &mut impl Rng, id: i64, before: Version, amount:
 }
 
 /// Draws a query, and returns it with the ids of the rows that it reads.
-pub(super) fn random_query(rng: &mut impl Rng) -> (Statement, Range<i64>) {
+pub(super) fn random_query(rng: &mut impl RngExt) -> (Statement, Range<i64>) {
     let id = rng.random_range(IDS);
     let Range { start, end } = random_range(rng);
     match rng.random_range(0..8) {
@@ -130,7 +130,7 @@ pub(super) fn random_query(rng: &mut impl Rng) -> (Statement, Range<i64>) {
 }
 
 /// Draws a statement that violates a constraint in every state of the table, and returns it with its error code.
-pub(super) fn random_violation(rng: &mut impl Rng) -> (Statement, SqlState) {
+pub(super) fn random_violation(rng: &mut impl RngExt) -> (Statement, SqlState) {
     let head = random_head(rng);
     let other_head = random_head(rng);
     let unused = IDS.end + head;

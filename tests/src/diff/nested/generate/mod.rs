@@ -12,7 +12,7 @@ mod from;
 mod subquery;
 mod write;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::tables::Table;

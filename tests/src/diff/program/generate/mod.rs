@@ -32,7 +32,7 @@ mod workload;
 
 use std::cell::{Cell, RefCell};
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{
