@@ -63,7 +63,7 @@ impl EntrySealer {
         let mut text = entry.write_to_bytes()?;
         let mut is_compressed = 0;
         if text.len() >= COMPRESSION_THRESHOLD_BYTES {
-            text = lz4_flex::compress_prepend_size(&text);
+            text = lz4_flex::block::compress_prepend_size(&text);
             is_compressed = 1;
         }
 
@@ -104,7 +104,7 @@ fn decrypt(data_key: &Key, region: RegionId, stored: &Entry) -> Option<Entry> {
     text.truncate(length);
 
     if is_compressed != 0 {
-        text = lz4_flex::decompress_size_prepended(&text).ok()?;
+        text = lz4_flex::block::decompress_size_prepended(&text).ok()?;
     }
     Entry::parse_from_carllerche_bytes(&Bytes::from(text)).ok()
 }
