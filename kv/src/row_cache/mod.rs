@@ -269,7 +269,7 @@ impl RowCache {
         }
 
         self.bytes += segment.bytes();
-        self.segments.insert(SegmentStartKey::from_slice(&segment.range.start), segment);
+        self.segments.insert(SegmentStartKey::from(&segment.range.start[..]), segment);
     }
 
     /// Returns the segment that holds the keys just below `end`. An empty `end` means the end of the key space.

@@ -208,7 +208,7 @@ impl Operator for ScanState {
         self.outer_values_buffer.clear();
         execution.serialize(&node.header.outer_columns, &mut self.outer_values_buffer);
         self.prefetch_hints
-            .push_back(PrefetchHint { outer_values: SmallVec::from(&self.outer_values_buffer), deferred_error: error });
+            .push_back(PrefetchHint { outer_values: SmallVec::from(&self.outer_values_buffer[..]), deferred_error: error });
         self.prefetched_cursors.push_back(cursor);
     }
 }
