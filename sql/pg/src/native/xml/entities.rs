@@ -114,7 +114,7 @@ impl Entities {
         let mut survey = Survey::default();
         for value in self.values.remove(&reference).unwrap_or_default() {
             survey.expansion += value.len() as f64;
-            survey.add(Survey::of_doubtful(&value));
+            survey.add(Survey::of_doubtful(&value, true));
             survey.add(self.expand_all(&value, depth));
         }
         self.expansions.insert(reference, survey);

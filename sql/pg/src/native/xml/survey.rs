@@ -39,23 +39,26 @@ impl Survey {
         }
 
         let survey = if has_entities { entities::survey(text) } else { Survey::default() };
-        let mut reader = Reader { rest: text, open: Vec::new(), has_doctype: false, survey };
+        let may_enumerate = has_entities || text.contains("<!ATTLIST");
+        let mut reader = Reader { rest: text, open: Vec::new(), has_doctype: false, may_enumerate, survey };
         while let Some(length) = reader.next_length() {
             reader.rest = &reader.rest[length..];
         }
 
         let mut survey = reader.survey;
-        survey.add(Survey::of_doubtful(reader.rest));
+        survey.add(Survey::of_doubtful(reader.rest, may_enumerate));
         Survey { length: text.len() as f64, ..survey }
     }
 
-    /// Returns the most that a part of a text can hold, however it is read.
-    pub(super) fn of_doubtful(text: &str) -> Survey {
+    /// Returns the most that a part of a text can hold, however it is read. With `may_enumerate`, a `|` may part the
+    /// values that a DTD allows for an attribute.
+    pub(super) fn of_doubtful(text: &str, may_enumerate: bool) -> Survey {
         let mut survey = Survey::default();
         // No tag and no declaration has a `<` inside of it.
         for tag in text.split_inclusive('<') {
             let count = |is_counted: fn(&u8) -> bool| tag.bytes().filter(is_counted).count() as f64;
-            let attributes = count(|byte| matches!(byte, b'=' | b'|'));
+            let values = tag.split('=').skip(1).filter(|after| skip_space(after).starts_with(['"', '\''])).count();
+            let attributes = values as f64 + if may_enumerate { count(|byte| *byte == b'|') } else { 0.0 };
             let strays = count(|byte| matches!(byte, b'&' | b'%' | 0xef) || is_control(*byte));
             let delimiters = (tag.matches("--").count() + tag.matches("]]").count()) as f64;
             let namespaces = tag.matches("xmlns").count() as f64;
@@ -135,6 +138,8 @@ struct Reader<'a> {
     /// The open elements, each with the number of namespaces in its scope.
     open: Vec<(&'a str, usize)>,
     has_doctype: bool,
+    /// The text may declare an attribute with an enumeration.
+    may_enumerate: bool,
     survey: Survey,
 }
 
@@ -180,7 +185,7 @@ impl<'a> Reader<'a> {
         let (inside, after) = text.split_once(end).filter(|(inside, _)| has_only_characters(inside))?;
         // After an error in the DTD, the check may go on anywhere.
         if self.has_doctype {
-            self.survey.add(Survey::of_doubtful(inside));
+            self.survey.add(Survey::of_doubtful(inside, self.may_enumerate));
         }
         Some(after)
     }
@@ -215,7 +220,7 @@ impl<'a> Reader<'a> {
         }
 
         self.has_doctype = true;
-        self.survey.add(Survey::of_doubtful(&self.rest[..self.rest.len() - rest.len()]));
+        self.survey.add(Survey::of_doubtful(&self.rest[..self.rest.len() - rest.len()], self.may_enumerate));
         Some(&rest[1..])
     }
 
