@@ -145,10 +145,13 @@ mod tests {
 
     #[test]
     fn passwords_have_the_hashes_of_postgresql() {
-        let hash = "$2a$06$NpHCo2OPuGhqJcMRoNnlN.YqXcRWEqqEPrmGxzvTgTqU1q7M0uNoi";
-        let Ok(Value::Text(again)) = crypt("secret", &hash[..29]) else { panic!() };
-        assert_eq!(crypt("secret", &again).unwrap(), Value::Text(again.clone()));
-        assert_ne!(crypt("Secret", &again).unwrap(), Value::Text(again));
+        let salt = "$2a$04$abcdefghijklmnopqrstuv";
+        let short = "$2a$04$abcdefghijklmnopqrstuuMFdJu9yVgmagVAIC24fOZkaFqd3s9JC";
+        let long = "$2a$04$abcdefghijklmnopqrstuuKiIlCeXB6chNXkLyAo8C7XcLPzh6zUe";
+        assert_eq!(crypt("a", salt).unwrap(), Value::text(short));
+        assert_eq!(crypt("a", short).unwrap(), Value::text(short));
+        assert_eq!(crypt(&"é".repeat(40), salt).unwrap(), Value::text(long));
+
         let Ok(Value::Text(new)) = gen_salt("bf", Some(4)) else { panic!() };
         assert!(new.starts_with("$2a$04$") && new.len() == 29, "{new}");
     }

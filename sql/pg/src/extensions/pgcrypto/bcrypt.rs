@@ -13,7 +13,8 @@ use crate::{extensions::invalid_parameter_error, interrupt};
 
 /// The start of each salt and hash.
 const PREFIX: &str = "$2a$";
-const BASE_64: GeneralPurpose = GeneralPurpose::new(&BCRYPT, NO_PAD);
+/// The last letter of a salt has four bits too many, which PostgreSQL ignores.
+const BASE_64: GeneralPurpose = GeneralPurpose::new(&BCRYPT, NO_PAD.with_decode_allow_trailing_bits(true));
 /// The cost is the binary logarithm of the number of rounds.
 pub(super) const COSTS: std::ops::RangeInclusive<i32> = 4..=31;
 pub(super) const DEFAULT_COST: i32 = 6;
