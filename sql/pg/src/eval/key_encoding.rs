@@ -84,8 +84,12 @@ pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
         oid::CIDR => oid::INET,
         base => base,
     };
-    let value = stored::decode(base_oid, binary).ok().filter(has_stable_fields);
-    value.and_then(|value| stored_sort_key(base_oid, &value).ok()).unwrap_or_default()
+    // An interrupt must not pass for invalid bytes: the value would get another key.
+    let prefix = interrupt::shielded(|| {
+        let value = stored::decode(base_oid, binary)?;
+        if has_stable_fields(&value) { stored_sort_key(base_oid, &value) } else { Ok(Vec::new()) }
+    });
+    prefix.unwrap_or_default()
 }
 
 fn has_stable_fields(value: &Value) -> bool {
@@ -395,6 +399,11 @@ mod tests {
             (oid::INT4RANGE, "[1,2)", "01010a0100000a0200"),
             (oid::INET, "128.0.0.1/2", "2002010080000001"),
             (oid::JSONB, "{\"a\": true}", "050a01016100000301"),
+            (oid::JSONB, "null", "040a010000"),
+            (oid::JSONB, "1.50", "040a010002038000000213890000"),
+            (oid::JSONB, "[]", "040901"),
+            (oid::JSONB, "[0.0, -1e4, false, [{}]]", "040a0401020202017ffefffdffff0300040a0101050901"),
+            (oid::JSONB, r#"{"b\n": "\u00e9\"", "a": null}"#, "050a020161000000620a000001c3a9220000"),
         ];
 
         for (type_oid, text, expected) in examples {
@@ -406,5 +415,15 @@ mod tests {
             assert_eq!(key_prefix(type_oid, &binary), key, "{text}");
             assert_eq!(String::from_iter(key.iter().map(|byte| format!("{byte:02x}"))), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn an_interrupt_does_not_change_a_key() {
+        let document = Value::Text(format!("[{}1]", "1, ".repeat(20_000)));
+        let binary = io::send(oid::JSONB, &document).unwrap();
+
+        let prefix =
+            interrupt::checked(|_| Err(Error::internal("interrupted")), || Ok(key_prefix(oid::JSONB, &binary)));
+        assert_eq!(prefix.unwrap(), stored_sort_key(oid::JSONB, &document).unwrap());
     }
 }

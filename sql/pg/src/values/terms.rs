@@ -196,3 +196,31 @@ fn tsquery_to_term_query(items: &[QueryItem], at: usize) -> TermQuery {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn assert_json_terms(text: &str, expected: &[&str]) {
+        let document = Value::Text(json::normalize(text).unwrap());
+        let expected = BTreeSet::from_iter(expected.iter().map(|term| term.as_bytes().to_vec()));
+        assert_eq!(of(oid::JSONB, &document).unwrap(), expected, "{text}");
+    }
+
+    #[test]
+    fn the_terms_of_jsonb_keep_their_bytes() {
+        assert_json_terms("{}", &[]);
+        assert_json_terms(r#""\u00e9""#, &["?é"]);
+        assert_json_terms(r#"["k", 1e1, [{"d": []}], false]"#, &["?k", "=10", "?d", "=false"]);
+        assert_json_terms(
+            r#"{"a": [1.50, {"b": "x\n"}, {}, [true]], "c": null, "": -0.0}"#,
+            &["?a", ".a=1.5", ".a.b\"x\n", ".a=true", "?c", ".c=null", "?", ".=0"],
+        );
+
+        let long = "x".repeat(300);
+        assert_json_terms(
+            &format!(r#"{{"a": [{{"{long}": {{"b": 1}}}}, 2], "{long}": []}}"#),
+            &["?a", &format!(".a.{}", &long[..197]), ".a=2", &format!("?{}", &long[..199])],
+        );
+    }
+}

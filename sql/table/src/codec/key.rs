@@ -26,7 +26,7 @@ use catalog::{
     },
 };
 
-use pg::collation::Collator;
+use pg::{collation::Collator, interrupt::shielded};
 use proto::wire::KeyField;
 
 use super::{ByteBuffer, numeric_key};
@@ -192,8 +192,9 @@ fn encode_opaque(datum: &Datum, column: KeyColumn, out: &mut impl ByteBuffer) {
         encode_bytes(&pg::eval::key_prefix(oid, &bytes), out);
     }
 
-    // Bytes that are not a valid value of the type have no canonical form, and are encoded unchanged.
-    let canonical = if pg::keys::is_bytewise(oid) { None } else { pg::keys::canonical(oid, &bytes).ok() };
+    // Bytes that are not a valid value of the type have no canonical form, and are encoded unchanged. An interrupt must
+    // not pass for that.
+    let canonical = if pg::keys::is_bytewise(oid) { None } else { shielded(|| pg::keys::canonical(oid, &bytes)).ok() };
     encode_bytes(canonical.as_deref().unwrap_or(&bytes), out);
 }
 
