@@ -245,4 +245,10 @@ async fn check_tsquery_and_jsonpath() {
         run(&mut session, &shallow).await;
         assert_eq!(rows(&mut session, &deep).await.unwrap_err().sqlstate.0, "54001");
     }
+
+    // The stored text of such a path has two pairs of parentheses for each level, and must still be read back.
+    run(&mut session, "CREATE TABLE paths (path jsonpath)").await;
+    let signs = |levels| format!("INSERT INTO paths VALUES ('{}')", nested("(-", "$", ").a", levels));
+    check_bound(&mut session, 5_000, "54001", signs).await;
+    run(&mut session, "SELECT length(path::text) FROM paths").await;
 }

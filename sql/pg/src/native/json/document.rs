@@ -239,10 +239,19 @@ impl<'d> Node<'d> {
 
     /// Returns the position of a key in an object of `jsonb`, or as `Err` the position where it would be inserted.
     pub fn search(self, key: &str) -> Result<usize, usize> {
+        // A key whose text is longer is greater whatever its escapes are, so a search never reads all of a huge one.
+        let longest_text = key.len() * r"\u0001".len() + 2;
+
         let mut candidates = 0..self.len();
         while candidates.start < candidates.end {
             let middle = candidates.start.midpoint(candidates.end);
-            match compare_keys(&self.key(middle).string(), key) {
+            let probed = self.key(middle);
+            if probed.text().len() > longest_text {
+                candidates.end = middle;
+                continue;
+            }
+
+            match compare_keys(&probed.string(), key) {
                 Ordering::Less => candidates.start = middle + 1,
                 Ordering::Greater => candidates.end = middle,
                 Ordering::Equal => return Ok(middle),

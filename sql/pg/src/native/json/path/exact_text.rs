@@ -84,3 +84,44 @@ fn usual_text(expr: Chain) -> Vec<u8> {
     rupg_types::jsonpath_deparse(&JsonPath { lax: true, expr }, &mut text);
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{super::parse, *};
+
+    fn stored(text: &str) -> String {
+        let path = parse(text).unwrap();
+        let stored = String::from_utf8(exact_text(&path)).unwrap();
+        assert_eq!(parse(&stored).unwrap(), path, "{text} is stored as {stored}");
+        stored
+    }
+
+    #[test]
+    fn only_a_path_whose_usual_text_is_wrong_gets_another() {
+        assert_eq!(stored("lax $.a ? (@ + 1 > 2)"), r#"$."a"?(@ + 1 > 2)"#);
+        assert_eq!(stored("strict $ ? ((@ + 1).abs() > 2)"), "strict $?(((@ + 1).abs() > 2))");
+    }
+
+    #[test]
+    fn each_operation_is_read_back_in_each_place() {
+        let operands = [
+            "$.a.**{1 to last}.*[*]",
+            "(-1.50).decimal(4, -2)",
+            "$\"x y\"[0, last - 1 to last]",
+            "-(-$).abs()",
+            "($ * 2 - -1).floor()",
+            "($ starts with $x).type()",
+            "(!($ == null || $ != true)).type()",
+            "(exists ($ ? (@ < 1))).type()",
+            "(($ > 1) is unknown).type()",
+            r#"($ + 1 like_regex "\\d\"" flag "qi").type()"#,
+        ];
+        for left in operands {
+            for right in operands {
+                stored(&format!("{left} % {right}"));
+                stored(&format!("$[{left} to {right}]"));
+                stored(&format!("strict $ ? (!exists ({left}) && {right} like_regex \"a\")"));
+            }
+        }
+    }
+}

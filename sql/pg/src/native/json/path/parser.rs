@@ -18,6 +18,8 @@ use crate::stack::{MAX_PARSE_DEPTH, too_deep};
 
 /// The most tokens of a path, without parentheses, which its stored text has more of. They take about 30 MB.
 pub(in crate::native::json) const MAX_TOKENS: usize = 200_000;
+/// The most parentheses of a path. Its stored text has at most four for a token.
+const MAX_PARENTHESES: usize = 4 * MAX_TOKENS;
 /// The most zeros that the exponents of a path's numbers may stand for. Its stored text spells them out.
 const MAX_ADDED_DIGITS: usize = 1 << 20;
 /// The longest integer in another base than ten. Converting it takes quadratic time.
@@ -48,6 +50,7 @@ pub(crate) fn parse(text: &str) -> Result<JsonPath> {
         lexer,
         token,
         token_count: 0,
+        parenthesis_count: 0,
         added_digits: 0,
         nesting: 0,
         filters: 0,
@@ -73,7 +76,8 @@ pub(crate) fn parse(text: &str) -> Result<JsonPath> {
 struct Term {
     chain: Chain,
     is_predicate: bool,
-    /// The levels of operands below it. A right operand counts twice, because its text may need parentheses too.
+    /// The levels of operands below it. A right operand counts twice, because its text may need parentheses too. So
+    /// does a unary operation that an accessor follows.
     height: usize,
 }
 
@@ -106,6 +110,7 @@ struct Parser<'a> {
     /// The next token.
     token: Token<'a>,
     token_count: usize,
+    parenthesis_count: usize,
     added_digits: usize,
     nesting: usize,
     /// The numbers of filters and of subscripts around the next token.
@@ -117,7 +122,8 @@ struct Parser<'a> {
 
 fn too_long_error() -> Error {
     Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "jsonpath is too long").with_detail(format!(
-        "A path may have {MAX_TOKENS} tokens, and its numbers may stand for {MAX_ADDED_DIGITS} zeros."
+        "A path may have {MAX_TOKENS} tokens and {MAX_PARENTHESES} parentheses, and its numbers may stand for \
+         {MAX_ADDED_DIGITS} zeros."
     ))
 }
 
@@ -128,8 +134,11 @@ impl Parser<'_> {
 
     /// Consumes the next token, and returns its value.
     fn advance(&mut self) -> Result<String> {
-        self.token_count += usize::from(!matches!(self.token.near, "(" | ")"));
-        if self.token_count > MAX_TOKENS {
+        match self.token.near {
+            "(" | ")" => self.parenthesis_count += 1,
+            _ => self.token_count += 1,
+        }
+        if self.token_count > MAX_TOKENS || self.parenthesis_count > MAX_PARENTHESES {
             return Err(too_long_error());
         }
         let next = self.lexer.next_token()?;
@@ -340,8 +349,13 @@ impl Parser<'_> {
                 "?" => self.filter(),
                 _ => return Ok(()),
             }?;
+            let is_wrapped = matches!(term.chain[..], [PathItem::Unary(..)]);
+            term.height = accessor.height.max(term.height + usize::from(is_wrapped));
+            if term.height > MAX_HEIGHT {
+                return Err(too_deep());
+            }
+
             term.chain.extend(accessor.chain);
-            term.height = term.height.max(accessor.height);
             term.is_predicate = false;
         }
     }
