@@ -35,13 +35,13 @@ pub(super) const ENTRIES: &[Entry] = &[
          anyelement_out anynonarray_out anycompatible_out anycompatiblenonarray_out anyenum_out void_in void_out
          void_recv void_send trigger_in event_trigger_in trigger_out event_trigger_out language_handler_in
          fdw_handler_in index_am_handler_in tsm_handler_in table_am_handler_in language_handler_out fdw_handler_out
-         index_am_handler_out tsm_handler_out table_am_handler_out internal_in shell_in shell_out domain_in
-         domain_recv pg_ddl_command_in pg_ddl_command_out pg_ddl_command_recv pg_ddl_command_send pg_node_tree_in
-         pg_node_tree_out pg_node_tree_recv pg_node_tree_send pg_ndistinct_in pg_ndistinct_out pg_ndistinct_recv
-         pg_ndistinct_send pg_dependencies_in pg_dependencies_out pg_dependencies_recv pg_dependencies_send
-         pg_mcv_list_in pg_mcv_list_out pg_mcv_list_recv pg_mcv_list_send brin_bloom_summary_in brin_bloom_summary_out
-         brin_bloom_summary_recv brin_bloom_summary_send brin_minmax_multi_summary_in brin_minmax_multi_summary_out
-         brin_minmax_multi_summary_recv brin_minmax_multi_summary_send",
+         index_am_handler_out tsm_handler_out table_am_handler_out internal_in internal_out shell_in shell_out
+         domain_in domain_recv pg_ddl_command_in pg_ddl_command_out pg_ddl_command_recv pg_ddl_command_send
+         pg_node_tree_in pg_node_tree_out pg_node_tree_recv pg_node_tree_send pg_ndistinct_in pg_ndistinct_out
+         pg_ndistinct_recv pg_ndistinct_send pg_dependencies_in pg_dependencies_out pg_dependencies_recv
+         pg_dependencies_send pg_mcv_list_in pg_mcv_list_out pg_mcv_list_recv pg_mcv_list_send brin_bloom_summary_in
+         brin_bloom_summary_out brin_bloom_summary_recv brin_bloom_summary_send brin_minmax_multi_summary_in
+         brin_minmax_multi_summary_out brin_minmax_multi_summary_recv brin_minmax_multi_summary_send",
     ),
     // Networks, enums and snapshots
     Entry::cost(
