@@ -2,7 +2,7 @@
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Session};
-use rupg_types::{Value, oid};
+use rupg_types::{BIT_MAX_LEN, Value, oid};
 
 use super::{integer_at, text_at};
 use crate::{
@@ -155,7 +155,7 @@ pub(super) fn pad<const AT_START: bool>(_: &Call<'_>, arguments: &[Value]) -> Re
     let text = text_at(arguments, 0);
     let length = usize::try_from(integer_at(arguments, 1)).unwrap_or(0);
     let fill = if arguments.len() > 2 { text_at(arguments, 2) } else { " " };
-    if length * char::MAX.len_utf8() > MAX_VALUE_BYTES - HEADER_BYTES {
+    if !fill.is_empty() && length * char::MAX.len_utf8() > MAX_VALUE_BYTES - HEADER_BYTES {
         return Err(too_long_error());
     }
 
@@ -174,5 +174,61 @@ pub(super) fn pad<const AT_START: bool>(_: &Call<'_>, arguments: &[Value]) -> Re
     append_repeated(&mut out, fill, missing / fill_length)?;
     out.extend_from_slice(last_fill.as_bytes());
     out.extend_from_slice(after.as_bytes());
+    finish(out).map(Value::Text)
+}
+
+/// Returns a text with `count` copies of `unit` after it.
+fn extended(text: &str, unit: &str, count: usize) -> Result<Value> {
+    let mut out = Vec::new();
+    reserve(&mut out, text.len() + count * unit.len())?;
+    out.extend_from_slice(text.as_bytes());
+    append_repeated(&mut out, unit, count)?;
+    finish(out).map(Value::Text)
+}
+
+/// Returns whether a cast to a length is an explicit one, which may cut a value.
+fn is_explicit(arguments: &[Value]) -> bool {
+    matches!(arguments.get(2), Some(Value::Bool(true)))
+}
+
+/// Implements the cast to `character(n)` and its input function, which have the type's modifier at `AT`.
+pub(super) fn fit_characters<const AT: usize>(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let text = text_at(arguments, 0);
+    let type_mod = integer_at(arguments, AT) as i32;
+    let length = usize::try_from(type_mod).unwrap_or(0).saturating_sub(HEADER_BYTES);
+    let missing = length.saturating_sub(text.chars().count());
+    if missing > 0 {
+        return extended(text, " ", missing);
+    }
+
+    interrupt::allocate(text.len())?;
+    rupg_types::bpchar_coerce(text, type_mod, is_explicit(arguments)).map(Value::text).map_err(rupg_func::type_error)
+}
+
+/// Implements the cast to `bit(n)`.
+pub(super) fn fit_bits(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let bits = text_at(arguments, 0);
+    let type_mod = integer_at(arguments, 1) as i32;
+    if is_explicit(arguments)
+        && let Ok(length @ 1..=BIT_MAX_LEN) = usize::try_from(type_mod)
+    {
+        let kept = &bits[..bits.floor_char_boundary(length)];
+        return extended(kept, "0", length - kept.len());
+    }
+
+    interrupt::allocate(bits.len())?;
+    rupg_types::bit_coerce(bits, type_mod, false, false).map(Value::Text).map_err(rupg_func::type_error)
+}
+
+/// Implements the casts of integers to `bit(n)`: the last bits of the number, after copies of its sign.
+pub(super) fn bits_of_integer(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let digits = format!("{:064b}", integer_at(arguments, 0));
+    let type_mod = usize::try_from(integer_at(arguments, 1)).unwrap_or(0);
+    let length = if (1..=BIT_MAX_LEN).contains(&type_mod) { type_mod } else { 1 };
+
+    let mut out = Vec::new();
+    reserve(&mut out, length)?;
+    append_repeated(&mut out, &digits[..1], length.saturating_sub(digits.len()))?;
+    out.extend_from_slice(&digits.as_bytes()[digits.len().saturating_sub(length)..]);
     finish(out).map(Value::Text)
 }

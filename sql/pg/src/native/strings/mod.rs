@@ -57,7 +57,6 @@ pub(super) const ENTRIES: &[Entry] = &[
     Entry::cost(Cost::Linear(4), "binary_encode pg_convert_from pg_convert_to pg_convert"),
     Entry::cost(Cost::Linear(64), "parse_ident"),
     Entry::cost(Cost::Linear(192), "text_to_table text_to_table_null"),
-    Entry::cost(Cost::Estimated(padded_cost::<1>), "bpchar bit bitfromint4 bitfromint8"),
     // The forms of the types
     Entry::cost(
         Cost::Linear(1),
@@ -68,7 +67,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     Entry::cost(Cost::Linear(2), "byteain"),
     Entry::cost(Cost::Linear(4), "byteaout bit_in varbit_in"),
     Entry::cost(Cost::Linear(8), "bit_recv varbit_recv"),
-    Entry::cost(Cost::Estimated(padded_cost::<2>), "bpcharin bpcharrecv"),
+    Entry::cost(Cost::Estimated(padded_cost), "bpcharrecv"),
     // Our own
     Entry::own("textpos", search::text_position),
     Entry::own("byteapos", search::byte_position),
@@ -85,6 +84,10 @@ pub(super) const ENTRIES: &[Entry] = &[
     Entry::own("repeat", building::repeat),
     Entry::own("lpad", building::pad::<true>),
     Entry::own("rpad", building::pad::<false>),
+    Entry::own("bpchar", building::fit_characters::<1>),
+    Entry::own("bpcharin", building::fit_characters::<2>),
+    Entry::own("bit", building::fit_bits),
+    Entry::own("bitfromint4 bitfromint8", building::bits_of_integer),
     Entry::own("text_concat", building::concat),
     Entry::own("text_concat_ws", building::concat_with_separator),
     Entry::own("textanycat anytextcat", building::concat_with_any),
@@ -95,9 +98,9 @@ pub(super) const ENTRIES: &[Entry] = &[
     Entry::own("unicode_assigned", unicode::is_assigned),
 ];
 
-/// The cost of padding the first argument to the length at `AT`, one character at a time.
-fn padded_cost<const AT: usize>(_: &Call<'_>, arguments: &[Value]) -> Estimate {
-    let length = integer_at(arguments, AT).max(0) as f64;
+/// The cost of padding a received value to the length of its type, one character at a time.
+fn padded_cost(_: &Call<'_>, arguments: &[Value]) -> Estimate {
+    let length = integer_at(arguments, 2).max(0) as f64;
     Estimate { steps: length, bytes: bytes_at(arguments, 0).len() as f64 + 2.0 * length }
 }
 
