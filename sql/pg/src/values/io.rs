@@ -59,15 +59,17 @@ pub fn plain_input(type_oid: u32, text: &str) -> Result<Value> {
 pub fn receive_from_client(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &SessionSnapshot) -> Result<Value> {
     /// A part takes at least four bytes, and becomes a [`Value`] in a list that doubles as it grows.
     const CONTAINER_FACTOR: usize = 16;
+    /// So few bytes cannot nest deeply or take long, whatever they hold.
+    const HARMLESS_BYTES: usize = 4096;
 
     let runtime = Runtime::for_type(session_snapshot, oid);
     let cost = ReceiveCost { runtime: &runtime, type_mod: below_domains(oid, type_mod).1, bytes: Cell::new(0.0) };
     if !matches!(layout(oid)?, BinaryLayout::Scalar(_)) {
         cost.bytes.set((bytes.len() * CONTAINER_FACTOR) as f64);
     }
-    // The receive function has a better message for malformed bytes.
+    // The receive function has a better message for malformed bytes. But it may read on, into what was not admitted.
     if let Err(error) = cost.convert_value(oid, bytes, &mut Vec::new(), 0)
-        && error.state() != SqlState::INVALID_BINARY_REPRESENTATION
+        && (error.state() != SqlState::INVALID_BINARY_REPRESENTATION || bytes.len() > HARMLESS_BYTES)
     {
         return Err(error);
     }
@@ -86,6 +88,11 @@ struct ReceiveCost<'a> {
 
 impl ScalarConversion for ReceiveCost<'_> {
     fn convert_scalar(&self, scalar_type: &TypeRow, bytes: &[u8], _: &mut Vec<u8>) -> Result<()> {
+        // Such a value names its own type, so it would hide its parts and its levels.
+        if scalar_type.oid == oid::ANYARRAY {
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot accept a value of type anyarray"));
+        }
+
         let cost = type_io::receive_cost(scalar_type, bytes, self.type_mod, self.runtime);
         self.bytes.set(self.bytes.get() + cost.bytes);
         Estimate { steps: cost.steps + 1.0, bytes: 0.0 }.admit()
@@ -316,4 +323,28 @@ pub(crate) fn append_json(
     let (printed_type, value) = kernel::to_printable(type_oid, value, runtime);
     json::building_cost(std::slice::from_ref(&*value)).admit()?;
     rupg_func::json_value(printed_type, &value, is_key, runtime, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The row type of `pg_class`.
+    const ROW_TYPE: u32 = 83;
+
+    fn refusal(words: &[u32]) -> SqlState {
+        let bytes = Vec::from_iter(words.iter().flat_map(|word| word.to_be_bytes()));
+        receive_from_client(ROW_TYPE, -1, &bytes, &SessionSnapshot::default()).unwrap_err().state()
+    }
+
+    #[test]
+    fn a_client_cannot_hide_the_levels_of_a_row() {
+        let mut deep = Vec::from_iter((0..1000).rev().flat_map(|levels| [1, ROW_TYPE, 12 * levels + 4]));
+        deep.push(0);
+        assert_eq!(refusal(&deep), SqlState::STATEMENT_TOO_COMPLEX);
+
+        let malformed_field = [2, oid::INT4, (-2_i32).cast_unsigned(), ROW_TYPE, 4 * deep.len() as u32];
+        assert_eq!(refusal(&[&malformed_field[..], &deep].concat()), SqlState::INVALID_BINARY_REPRESENTATION);
+        assert_eq!(refusal(&[1, oid::ANYARRAY, 12, 0, 0, ROW_TYPE]), SqlState::FEATURE_NOT_SUPPORTED);
+    }
 }
