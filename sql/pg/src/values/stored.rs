@@ -14,7 +14,7 @@ use super::{
     io,
 };
 use crate::{
-    SessionSnapshot, catalog,
+    SessionSnapshot, catalog, interrupt,
     kernel::types::{Representation, representation},
     native::json,
     oids::FIRST_USER,
@@ -106,7 +106,8 @@ pub fn encode(type_oid: u32, value: &Value) -> Result<Vec<u8>> {
     }
 }
 
-/// Undoes [`encode`]. Fails with 22P03 for malformed bytes.
+/// Undoes [`encode`]. Fails with 22P03 for malformed bytes. No interrupt fails it, because its callers would take that
+/// for damage: they would show the bytes, or make another key of them.
 pub fn decode(type_oid: u32, stored: &[u8]) -> Result<Value> {
     thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
 
@@ -119,7 +120,8 @@ pub fn decode(type_oid: u32, stored: &[u8]) -> Result<Value> {
         Labels::Whole => return read_label(stored).map(Value::Oid),
         Labels::Inside => Cow::Owned(with_label_names(type_oid, stored)?),
     };
-    DEFAULT_SNAPSHOT.with(|session_snapshot| io::receive(type_oid, -1, &binary, session_snapshot))
+    DEFAULT_SNAPSHOT
+        .with(|session_snapshot| interrupt::shielded(|| io::receive(type_oid, -1, &binary, session_snapshot)))
 }
 
 /// The fast path of [`decode`], which needs no runtime and no search of the catalog. It knows common scalars, and rows,
