@@ -70,7 +70,7 @@ impl CronSetting {
     pub(super) fn canonical(self, text: &str) -> SqlResult<String> {
         Ok(match self {
             CronSetting::DatabaseName => text.to_owned(),
-            CronSetting::TimeZone => time_zone::canonical_name(text)?,
+            CronSetting::TimeZone => time_zone::canonical_name(text, "")?,
             CronSetting::MaxRunningJobs => parse_job_count(text)?.to_string(),
             CronSetting::EnableSuperuserJobs
             | CronSetting::LaunchActiveJobs

@@ -13,15 +13,16 @@ use crate::error::{SqlError, SqlResult, SqlState};
 
 const SECONDS_PER_HOUR: i64 = 3600;
 
-/// Returns the canonical name of the time zone `value`. Fails with 22023 if it is invalid.
-pub fn canonical_name(value: &str) -> SqlResult<String> {
+/// Returns the canonical name of the time zone `value`. Fails with 22023 if it is invalid, or if `role`, the session's
+/// user, has loaded too many POSIX rules. `role` is empty for a setting of the cluster.
+pub fn canonical_name(value: &str, role: &str) -> SqlResult<String> {
     let quoted = value.strip_prefix("INTERVAL '").and_then(|rest| rest.strip_suffix('\''));
     let zone = match quoted {
-        Some(text) => pg::datetime::interval_seconds(text).and_then(zone_east_of_utc),
+        Some(text) => pg::datetime::interval_seconds(text).and_then(|seconds| zone_east_of_utc(seconds, role)),
         None => match value.trim().parse::<f64>() {
-            Ok(hours) if hours.is_finite() => zone_east_of_utc((hours * SECONDS_PER_HOUR as f64) as i64),
+            Ok(hours) if hours.is_finite() => zone_east_of_utc((hours * SECONDS_PER_HOUR as f64) as i64, role),
             Ok(_) => None,
-            Err(_) => Zone::for_new_setting(value),
+            Err(_) => Zone::for_new_setting(value, role),
         },
     };
 
@@ -34,7 +35,7 @@ pub fn canonical_name(value: &str) -> SqlResult<String> {
 }
 
 /// Returns the zone that is `seconds` east of UTC, named like PostgreSQL's `pg_tzset_offset` does.
-fn zone_east_of_utc(seconds: i64) -> Option<Zone> {
+fn zone_east_of_utc(seconds: i64, role: &str) -> Option<Zone> {
     // A POSIX zone counts west of Greenwich, so its offset has the opposite sign of its name.
     let (sign, posix_sign) = if seconds < 0 { ('-', '+') } else { ('+', '-') };
     let seconds = seconds.abs();
@@ -46,7 +47,7 @@ fn zone_east_of_utc(seconds: i64) -> Option<Zone> {
         distance += &format!(":{:02}", seconds % 60);
     }
 
-    Zone::for_new_setting(&format!("<{sign}{distance}>{posix_sign}{distance}"))
+    Zone::for_new_setting(&format!("<{sign}{distance}>{posix_sign}{distance}"), role)
 }
 
 #[cfg(test)]
@@ -69,10 +70,10 @@ mod tests {
             ("INTERVAL '+00:00'", "<+00>-00"),
             ("INTERVAL '-08:00'", "<-08>+08"),
         ] {
-            assert_eq!(canonical_name(value).unwrap(), expected, "{value}");
+            assert_eq!(canonical_name(value, "").unwrap(), expected, "{value}");
         }
         for wrong in ["nowhere", "INTERVAL 'x'", "INTERVAL '1 day'", "200", "NaN"] {
-            assert_eq!(canonical_name(wrong).unwrap_err().sqlstate, SqlState::INVALID_PARAMETER_VALUE, "{wrong}");
+            assert_eq!(canonical_name(wrong, "").unwrap_err().sqlstate, SqlState::INVALID_PARAMETER_VALUE, "{wrong}");
         }
     }
 }

@@ -19,9 +19,9 @@ impl Zone {
         // which yields a name such as `<+05:30:15>-05:30:15`.
         tz::load(name).filter(|zone| zone.acceptable() || name.starts_with('<')).map(Zone)
     }
-    /// Like [`Zone::named`], but also `None` for new POSIX rules once the node has loaded too many.
-    pub fn for_new_setting(name: &str) -> Option<Zone> {
-        super::zone_names::admit_setting(name).ok()?;
+    /// Like [`Zone::named`], but also `None` for new POSIX rules once `role` has loaded too many on this node.
+    pub fn for_new_setting(name: &str, role: &str) -> Option<Zone> {
+        super::zone_names::admit_setting(name, role).ok()?;
         Zone::named(name)
     }
     /// Returns the time zone UTC.

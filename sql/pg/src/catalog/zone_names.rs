@@ -2,9 +2,11 @@
 //!
 //! rupg keeps each zone until the process ends. The IANA names are few, and so are the offsets that clients use. But
 //! POSIX rules such as `AAA5BBB` are without number, and each takes up to 20 kB.
+//!
+//! A role may load only as many rules as it leaves room for. So one that loads all it can refuses nobody else.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     sync::{Mutex, PoisonError},
 };
 
@@ -16,24 +18,24 @@ const MAX_CUSTOM_ZONES: usize = 1000;
 /// A function ignores the rest of a longer name.
 const MAX_NAME_BYTES: usize = 255;
 
-/// The names of loaded zones that are neither IANA's nor a usual offset.
-type CustomZones = Mutex<BTreeSet<String>>;
+/// The names of loaded zones that are neither IANA's nor a usual offset, each with the role that has loaded it.
+type CustomZones = Mutex<BTreeMap<String, String>>;
 
-/// Checks that a function or a literal may load the zone with this name. Fails with 54000 for a new one beyond
-/// [`MAX_CUSTOM_ZONES`].
-pub(crate) fn admit_zone(name: &str) -> Result<()> {
-    static ZONES: CustomZones = Mutex::new(BTreeSet::new());
-    admit(name, &ZONES)
+/// Checks that a function or a literal may load the zone with this name. Fails with 54000 for a new one beyond the
+/// share that `role`, the session's user, has of [`MAX_CUSTOM_ZONES`].
+pub(crate) fn admit_zone(name: &str, role: &str) -> Result<()> {
+    static ZONES: CustomZones = Mutex::new(BTreeMap::new());
+    admit(name, role, &ZONES)
 }
 
 /// Like [`admit_zone`], for the value of a setting. These count apart, so that no column of names keeps a client from
 /// logging in with its own zone.
-pub(super) fn admit_setting(name: &str) -> Result<()> {
-    static ZONES: CustomZones = Mutex::new(BTreeSet::new());
-    admit(name, &ZONES)
+pub(super) fn admit_setting(name: &str, role: &str) -> Result<()> {
+    static ZONES: CustomZones = Mutex::new(BTreeMap::new());
+    admit(name, role, &ZONES)
 }
 
-fn admit(name: &str, zones: &CustomZones) -> Result<()> {
+fn admit(name: &str, role: &str, zones: &CustomZones) -> Result<()> {
     // Rules have an offset, so a name without a digit is that of IANA or of none.
     let name = &name[..name.floor_char_boundary(MAX_NAME_BYTES)];
     if !name.bytes().any(|byte| byte.is_ascii_digit()) {
@@ -45,15 +47,16 @@ fn admit(name: &str, zones: &CustomZones) -> Result<()> {
     }
 
     let mut zones = zones.lock().unwrap_or_else(PoisonError::into_inner);
-    if zones.contains(&name) || tz::zone_name(&name).is_some() {
+    if zones.contains_key(&name) || tz::zone_name(&name).is_some() {
         return Ok(());
     }
-    if zones.len() == MAX_CUSTOM_ZONES {
+    let loaded_by_role = zones.values().filter(|loader| *loader == role).count();
+    if loaded_by_role >= MAX_CUSTOM_ZONES - zones.len() {
         let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different time zone rules are in use");
         return Err(error.with_hint("Use the name of a zone, such as Europe/Vienna, or an offset from UTC."));
     }
     if tz::load(&name).is_some() {
-        zones.insert(name);
+        zones.insert(name, role.to_owned());
     }
     Ok(())
 }
@@ -79,7 +82,18 @@ fn is_usual_offset(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::is_usual_offset;
+    use super::*;
+
+    #[test]
+    fn a_role_that_loads_all_it_can_leaves_room_for_others() {
+        let zones = CustomZones::default();
+        let load_all = |role: &str| {
+            let names = (0..MAX_CUSTOM_ZONES).map(|number| format!("<{role}{number}>3"));
+            names.filter(|name| admit(name, role, &zones).is_ok()).count()
+        };
+        assert_eq!(["ann", "bob", "eve"].map(load_all), [500, 250, 125]);
+        assert!(admit("<bob7>3", "ann", &zones).is_ok(), "a zone that is loaded already");
+    }
 
     #[test]
     fn only_a_finite_set_of_names_counts_as_usual() {

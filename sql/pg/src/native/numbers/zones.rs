@@ -11,24 +11,26 @@ use crate::{catalog::zone_names::admit_zone, native};
 
 /// Calls rupg's kernel of the function with this oid, whose argument at `AT` names a zone.
 pub(super) fn call_in_zone<const OID: u32, const AT: usize>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    admit_zone(arguments.get(AT).and_then(Value::as_str).unwrap_or_default())?;
+    admit_zone(arguments.get(AT).and_then(Value::as_str).unwrap_or_default(), call.session.session_user())?;
     native::borrowed(OID).kernel.ok_or_else(native::no_body_error)?(call, arguments)
 }
 
 /// Implements `generate_series` of `timestamptz` in a named zone.
 pub(super) fn series_in_zone(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
     const OID: u32 = 6274;
-    admit_zone(arguments.last().and_then(Value::as_str).unwrap_or_default())?;
+    admit_zone(arguments.last().and_then(Value::as_str).unwrap_or_default(), call.session.session_user())?;
     native::borrowed(OID).set_kernel.ok_or_else(native::no_body_error)?(call, arguments)
 }
 
 /// Loads the zones that [`admit_zone`] admits, and keeps its error for any other.
-#[derive(Default)]
-struct AdmittedZones(Cell<Option<Error>>);
+struct AdmittedZones<'a> {
+    role: &'a str,
+    refusal: Cell<Option<Error>>,
+}
 
-impl ZoneLookup for AdmittedZones {
+impl ZoneLookup for AdmittedZones<'_> {
     fn zone(&self, name: &str) -> Option<Arc<dyn TimeZone + Send + Sync>> {
-        admit_zone(name).map_err(|error| self.0.set(Some(error))).ok()?;
+        admit_zone(name, self.role).map_err(|error| self.refusal.set(Some(error))).ok()?;
         tz::TzDatabase.zone(name)
     }
 }
@@ -37,7 +39,7 @@ impl ZoneLookup for AdmittedZones {
 pub(super) fn input<const TYPE: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let text = arguments.first().and_then(Value::as_str).unwrap_or_default();
     let type_mod = arguments.get(2).and_then(Value::as_i64).unwrap_or(-1) as i32;
-    let zones = AdmittedZones::default();
+    let zones = AdmittedZones { role: call.session.session_user(), refusal: Cell::new(None) };
     let context = DateTimeInput {
         order: call.session.date_format().order,
         zone: &*call.session.zone()?,
@@ -53,5 +55,5 @@ pub(super) fn input<const TYPE: u32>(call: &Call<'_>, arguments: &[Value]) -> Re
         oid::TIMESTAMP => rupg_types::timestamp_in(text, type_mod, &context).map(Value::Timestamp),
         _ => rupg_types::timestamptz_in(text, type_mod, &context).map(Value::TimestampTz),
     };
-    zones.0.take().map_or_else(|| value.map_err(rupg_func::type_error), Err)
+    zones.refusal.take().map_or_else(|| value.map_err(rupg_func::type_error), Err)
 }

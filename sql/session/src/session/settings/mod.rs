@@ -1184,7 +1184,7 @@ impl Settings {
             }
             SettingKind::Kilobytes => format_with_largest_unit(row.name, value.trim())?,
             SettingKind::Fraction => check_between_zero_and_one(row.name, value).map(|()| value.trim().to_owned())?,
-            SettingKind::TimeZone => time_zone::canonical_name(value)?,
+            SettingKind::TimeZone => time_zone::canonical_name(value, &self.format.user.session)?,
             SettingKind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),
             SettingKind::SearchPath if oids::is_list(value) => value.to_owned(),
             SettingKind::SearchPath => return Err(invalid().with_detail("List syntax is invalid.")),
