@@ -45,7 +45,7 @@ impl WriteQuota {
 
         let bytes = bytes() as u64;
         let grown = |charged: u64| Some(charged + bytes).filter(|total| *total <= max_bytes);
-        if self.charged_bytes.fetch_update(Relaxed, Relaxed, grown).is_err() {
+        if self.charged_bytes.try_update(Relaxed, Relaxed, grown).is_err() {
             return Err(Error::QuotaExceeded { max_bytes });
         }
         Ok(())

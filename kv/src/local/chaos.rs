@@ -17,7 +17,7 @@ struct FaultyRpc {
 impl FaultyRpc {
     fn random_below(&self, sides: u64) -> u64 {
         let step = |x: u64| x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let before = self.rng_state.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |x| Some(step(x))).unwrap();
+        let before = self.rng_state.try_update(Ordering::SeqCst, Ordering::SeqCst, |x| Some(step(x))).unwrap();
         (step(before) >> 33) % sides
     }
 

@@ -500,7 +500,7 @@ impl LocalPd {
     fn now(&self) -> Timestamp {
         let wall = Timestamp::new(self.clock.wall_ms(), 0).0;
         let next = |last: u64| Some(wall.max(last + 1));
-        let last = self.last_ts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).expect("always a successor");
+        let last = self.last_ts.try_update(Ordering::SeqCst, Ordering::SeqCst, next).expect("always a successor");
         Timestamp(wall.max(last + 1))
     }
 

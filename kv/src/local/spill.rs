@@ -517,7 +517,7 @@ struct ThrottlingRpc {
 #[async_trait]
 impl Rpc for ThrottlingRpc {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
-        if self.refusals.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_err() {
+        if self.refusals.try_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_err() {
             return Ok(self.service.call(request).await);
         }
         let mut reply = Reply::default();

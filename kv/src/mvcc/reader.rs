@@ -400,7 +400,7 @@ impl<'a> Reader<'a> {
         // An engine key ends with the inverted timestamp, so that newer versions sort first.
         let engine_key = |ts: Timestamp| {
             let mut engine_key = SmallVec::<u8, 128>::from(key);
-            engine_key.extend_from_slice(&(!ts.0).to_be_bytes());
+            engine_key.extend(&(!ts.0).to_be_bytes());
             engine_key
         };
 

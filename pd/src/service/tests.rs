@@ -137,6 +137,7 @@ async fn ask(pd: &Service, at: ClockReading, body: Body) -> PdResponse {
     }
 }
 
+#[expect(clippy::result_large_err)]
 async fn timestamp(pd: &Service, at: ClockReading) -> Result<Timestamp, PdResponse> {
     let response = ask(pd, at, Body::Timestamp(TimestampRequest { count: 1, spare: 0 })).await;
     match response.body {

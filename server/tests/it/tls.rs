@@ -49,7 +49,7 @@ impl TlsPort {
     async fn shake_hands(&self, stream: TcpStream, protocol: Option<&str>) -> std::io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone()).expect("a certificate");
-        let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ClientConfig::builder_with_provider(platform::tls::crypto_provider())
             .with_safe_default_protocol_versions()
             .expect("ring knows them")
             .with_root_certificates(roots)

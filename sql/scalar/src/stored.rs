@@ -1,7 +1,7 @@
 //! Parses stored expressions for the [`Compiler`](super::Compiler). Pure logic, without I/O.
 
 use sqlparser::{
-    ast::{BinaryOperator, Expr, UnaryOperator},
+    ast::{BinaryOperator, Expr, InTarget, UnaryOperator},
     dialect::PostgreSqlDialect,
     parser::Parser,
     tokenizer::Token,
@@ -30,7 +30,7 @@ fn with_basic_operators(expr: &Expr) -> Expr {
         Expr::Nested(inner) => Expr::Nested(boxed(inner)),
         Expr::UnaryOp { op, expr } => Expr::UnaryOp { op: *op, expr: boxed(expr) },
         Expr::BinaryOp { left, op, right } => Expr::BinaryOp { left: boxed(left), op: op.clone(), right: boxed(right) },
-        Expr::InList { expr, list, negated } if !list.is_empty() => {
+        Expr::In { expr, target: InTarget::List(list), negated, global: false } if !list.is_empty() => {
             let equal = |item: &Expr| Expr::BinaryOp {
                 left: expr.clone(),
                 op: BinaryOperator::Eq,

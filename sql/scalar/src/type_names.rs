@@ -4,7 +4,9 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, NO_TYPE_MOD, PgType, TYPES},
 };
-use sqlparser::ast::{ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, TimezoneInfo};
+use sqlparser::ast::{
+    ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, TimezoneInfo, TypeModifier,
+};
 use syntax::identifier::folded;
 
 /// Returns the built-in type for a parsed name. Fails with 42704 for an unknown type, and 0A000 for an unsupported one.
@@ -81,11 +83,11 @@ fn timestamp(precision: Option<u64>, zone: &TimezoneInfo) -> SqlResult<ColumnTyp
 }
 
 /// Resolves a type name that sqlparser has no keyword for, such as `oid`, `name`, `pg_catalog.int4` or `"char"`.
-fn resolve_custom_type(name: &ObjectName, arguments: &[String]) -> SqlResult<ColumnType> {
+fn resolve_custom_type(name: &ObjectName, arguments: &[TypeModifier]) -> SqlResult<ColumnType> {
     let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(folded).collect();
     let modified = match arguments {
         [] => name.to_string(),
-        _ => format!("{name}({})", arguments.join(",")),
+        _ => format!("{name}({})", Vec::from_iter(arguments.iter().map(TypeModifier::to_string)).join(",")),
     };
     let last = match parts.as_slice() {
         [last] => last,

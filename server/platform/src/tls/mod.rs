@@ -215,7 +215,7 @@ impl LoadedConfig {
             return Err(io::Error::other("it is that of a CA, and a node needs one without CA:TRUE"));
         }
 
-        let provider = Arc::new(ring::default_provider());
+        let provider = crypto_provider();
         let now = rustls::pki_types::UnixTime::now();
         let refusal = |error| io::Error::other(refusals::unverified_node(&error));
 
@@ -246,7 +246,7 @@ pub fn client_with_system_roots() -> Result<Arc<ClientConfig>, rustls::Error> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
 
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(crypto_provider());
     Ok(Arc::new(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth()))
 }
 
@@ -269,7 +269,7 @@ pub fn certified_key(
 fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, TlsError> {
     let chain = pem::certificates(certificate)?;
     let secret = pem::private_key(key)?;
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
 
     let mut roots = RootCertStore::empty();
     let mut verifier = WebPkiClientVerifier::no_client_auth();
@@ -303,6 +303,12 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
         tracing::info!(%error, "SCRAM-SHA-256-PLUS is not offered with this certificate");
     }
     Ok(LoadedConfig { server, client: Arc::new(client), channel_binding: binding, chain, roots })
+}
+
+/// Returns the cryptography of all TLS connections.
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but pgwire, tonic and ldap3 are built with it")]
+pub fn crypto_provider() -> Arc<tokio_rustls::rustls::crypto::CryptoProvider> {
+    Arc::new(ring::default_provider())
 }
 
 #[cfg(test)]

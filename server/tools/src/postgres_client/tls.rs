@@ -128,7 +128,7 @@ impl ConnectionString {
     /// Returns the TLS configuration. Reads the files of `sslrootcert`, `sslcert` and `sslkey`.
     pub fn tls(&self) -> anyhow::Result<Arc<ClientConfig>> {
         let mode = self.ssl_mode()?;
-        let provider = Arc::new(ring::default_provider());
+        let provider = platform::tls::crypto_provider();
         let roots = self.root_certificates(mode)?.map(|roots| {
             let mut store = RootCertStore::empty();
             store.add_parsable_certificates(roots.iter().cloned());

@@ -73,7 +73,7 @@ fn time_based_uuid(now_us: i64, mut bytes: [u8; 16]) -> Value {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let now = GREGORIAN.saturating_add_signed(now_us.saturating_mul(10));
     let later = |last: u64| Some(now.max(last + 1));
-    let time = LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, later).map_or(now, |last| now.max(last + 1));
+    let time = LAST.try_update(Ordering::Relaxed, Ordering::Relaxed, later).map_or(now, |last| now.max(last + 1));
     bytes[0..4].copy_from_slice(&(time as u32).to_be_bytes());
     bytes[4..6].copy_from_slice(&((time >> 32) as u16).to_be_bytes());
     bytes[6..8].copy_from_slice(&((time >> 48) as u16).to_be_bytes());

@@ -53,8 +53,9 @@ pub fn checked<T>(check: impl FnMut(usize) -> Result<()> + 'static, compute: imp
 
 /// Runs `compute`, which no check fails. For reading a stored definition: it was admitted once, and other sessions may
 /// get the result from a cache.
-pub fn shielded<T>(compute: impl FnOnce() -> Result<T>) -> Result<T> {
-    checked(|_| Ok(()), compute)
+pub fn shielded<T>(compute: impl FnOnce() -> T) -> T {
+    let _outer = RestoreCheckGuard(CHECK.replace(Some(Box::new(|_| Ok(())))));
+    compute()
 }
 
 /// Counts `steps` turns of a loop. Fails with 57014 if the statement has been cancelled, and with 53200 if it has grown

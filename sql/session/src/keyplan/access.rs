@@ -19,7 +19,7 @@ use catalog::{
 };
 use pg::CastContext;
 use scalar::{CompileError, Compiler, Env, Function, Scalar, TypedScalar};
-use sqlparser::ast::{BinaryOperator, Expr};
+use sqlparser::ast::{BinaryOperator, Expr, InTarget};
 use table::read::bounds::FittedValue;
 
 /// Maximum number of keys that a key plan looks up. A statement with more goes through the planner and the executor.
@@ -291,7 +291,9 @@ fn try_add_key_condition(
     bounds: &mut [ColumnBounds],
 ) -> Result<bool, CompileError> {
     match conjunct {
-        Expr::InList { expr, list, negated: false } if list.len() <= MAX_POINT_KEYS => {
+        Expr::In { expr, target: InTarget::List(list), negated: false, global: false }
+            if list.len() <= MAX_POINT_KEYS =>
+        {
             let column = compiler.expr(expr)?;
             let Some(at) = key_column_position(key, &column) else { return Err(CompileError::Unknown) };
             // Compiling `column = item` gives each item the type that it has in the comparison.

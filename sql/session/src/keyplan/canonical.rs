@@ -14,7 +14,7 @@ use kv::{OnLocked, RowLockMode};
 use scalar::type_names;
 use sqlparser::ast::{
     AssignmentTarget, DataType, Expr, FromTable, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
-    Insert, LimitClause, LockClause, ObjectName, OrderByExpr, OrderByKind, OrderBySort, Query, SelectItem,
+    InTarget, Insert, LimitClause, LockClause, ObjectName, OrderByExpr, OrderByKind, OrderBySort, Query, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, Statement, TableFactor, TableObject, TableWithJoins, UnaryOperator,
     Value,
 };
@@ -275,7 +275,7 @@ impl CanonicalSqlPrinter {
                 self.push_str(" BETWEEN ").print_expr(low)?;
                 self.push_str(" AND ").print_expr(high)?;
             }
-            Expr::InList { expr, list, negated: false } => {
+            Expr::In { expr, target: InTarget::List(list), negated: false, global: false } => {
                 self.print_expr(expr)?;
                 self.push_str(" IN (").print_list(list, ", ", Self::print_expr)?;
                 self.push_str(")");

@@ -229,7 +229,7 @@ impl Counters {
     /// Takes one count back, unless the counter has been reset since.
     pub fn decrement(&self, counter: Counter, id: impl Into<u64>) {
         if let Some(value) = self.values.get(&(counter as u32, id.into())) {
-            let _ = value.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1));
+            let _ = value.try_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1));
         }
     }
 

@@ -90,7 +90,7 @@ impl SessionQuota {
     fn take_file_bytes(&self, bytes: u64) -> SqlResult<()> {
         let limit = self.max_file_bytes.load(Relaxed);
         let grown = |used: u64| Some(used + bytes).filter(|total| *total <= limit);
-        if self.file_bytes.fetch_update(Relaxed, Relaxed, grown).is_err() {
+        if self.file_bytes.try_update(Relaxed, Relaxed, grown).is_err() {
             let message = format!("temporary file size exceeds \"temp_file_limit\" ({}kB)", limit >> 10);
             return Err(SqlError::new(SqlState("53400"), message));
         }
@@ -251,7 +251,7 @@ impl SpillSpace {
         let grown = |reserved: usize| {
             reserved.checked_add(bytes).filter(|new_total| self.0.admits(bytes, |capacity| *new_total <= capacity))
         };
-        if !self.has_room_in_group(bytes) || self.0.reserved_bytes.fetch_update(Relaxed, Relaxed, grown).is_err() {
+        if !self.has_room_in_group(bytes) || self.0.reserved_bytes.try_update(Relaxed, Relaxed, grown).is_err() {
             return false;
         }
         self.charge_group(0, bytes);

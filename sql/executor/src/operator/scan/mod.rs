@@ -207,8 +207,10 @@ impl Operator for ScanState {
         // The outer row's values let the rescan find its cursor in the queue.
         self.outer_values_buffer.clear();
         execution.serialize(&node.header.outer_columns, &mut self.outer_values_buffer);
-        self.prefetch_hints
-            .push_back(PrefetchHint { outer_values: SmallVec::from(&self.outer_values_buffer[..]), deferred_error: error });
+        self.prefetch_hints.push_back(PrefetchHint {
+            outer_values: SmallVec::from(&self.outer_values_buffer[..]),
+            deferred_error: error,
+        });
         self.prefetched_cursors.push_back(cursor);
     }
 }

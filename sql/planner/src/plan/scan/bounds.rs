@@ -15,7 +15,7 @@ use pg::{
     tree::Expr,
 };
 use proto::KeyRange;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use table::{
     codec::{
         IndexCodec, Shards,
@@ -177,14 +177,18 @@ impl KeyBound {
                 // Converting the bound overflowed. Drop it: the scan's filter tests the original comparison, which
                 // cannot overflow.
                 Err(error) if error.state().as_str() == "22008" => Ok(true),
-                value => push_comparison_boundary(*strategy, smallvec![value?], columns, cuts),
+                value => push_comparison_boundary(*strategy, SmallVec::from([value?]), columns, cuts),
             },
             KeyBound::CompareAny(strategy, values) => {
                 let mut all = SpanBoundaries::new();
                 for value in values {
                     let count_before = all.len();
-                    if push_comparison_boundary(*strategy, smallvec![value.eval(environment)?], columns, &mut all)?
-                        && all.len() == count_before
+                    if push_comparison_boundary(
+                        *strategy,
+                        SmallVec::from([value.eval(environment)?]),
+                        columns,
+                        &mut all,
+                    )? && all.len() == count_before
                     {
                         return Ok(true);
                     }
@@ -356,7 +360,7 @@ impl IndexBounds {
     pub(super) fn spans_before_sharding(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         let mut keys = match self.equal.first() {
             Some(values) => values.encode_keys(&self.prefix, &self.columns[0], environment)?,
-            None => smallvec![concatenate(&self.prefix, &[])],
+            None => SmallVec::from([concatenate(&self.prefix, &[])]),
         };
         if self.shards.is_sharded() {
             for key in &mut keys {
