@@ -61,7 +61,7 @@ mod tests {
             settings.set(setting, setting.parse(text).ok());
             settings
         };
-        let members = Vec::from_iter(flags.split(' ').map(|flag| Some(with(flag)).filter(|_| flag != "?")));
+        let members = Vec::from_iter(flags.split(' ').map(|flag| (flag != "?").then_some(with(flag))));
 
         let base = BaseSettings::new(with(stored), &members, ClusterSettings::default());
         let durable = base.durable.get(setting).map_or_else(|| "-".to_owned(), |value| setting.format(value));

@@ -68,7 +68,7 @@ impl RowCorrections {
         // The keys come in ascending order, so all row keys are handled before any index entry.
         for ReinsertedKey { key, deleted, own } in txn.reinserted_in(&rows_of(table.storage_id)).await? {
             if rows.contains(&key) {
-                corrections.add(&key, Some(deleted).filter(|_| !corrections.hides(&key)), true);
+                corrections.add(&key, (!corrections.hides(&key)).then_some(deleted), true);
                 corrections.add(&key, own, false);
                 corrections.hidden_keys.insert(key);
             } else if let Some(index) = target.index_of(&key)

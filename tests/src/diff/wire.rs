@@ -47,7 +47,7 @@ const SPECIAL: u16 = 0xC000;
 
 /// Decodes a binary numeric: four words (digit count, weight, sign, display scale), then digits in base 10,000.
 fn decode_numeric(raw: &[u8]) -> Option<String> {
-    let words: Vec<u16> = raw.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
+    let words: Vec<u16> = raw.as_chunks::<2>().0.iter().map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
     let [_, weight, sign, decimals, digits @ ..] = &words[..] else { return None };
     if *sign >= SPECIAL {
         return Some(format!("{sign:04x}"));

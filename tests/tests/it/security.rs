@@ -271,6 +271,7 @@ fn a_node_keeps_its_certificate_when_the_new_one_names_another_host() {
 async fn direct_session(cluster: &Cluster) -> tokio_postgres::Client {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(format!("{}/ca.crt", cluster.certs())).unwrap()).unwrap();
+    #[expect(deprecated, reason = "it takes ring, the only provider in this build")]
     let mut config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![b"postgresql".to_vec()];
     let socket = TcpStream::connect(("127.0.0.1", cluster.nodes()[0].sql_port())).await.unwrap();

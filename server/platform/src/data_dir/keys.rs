@@ -262,7 +262,7 @@ mod tests {
     fn open(path: &Path, digits: &str) -> anyhow::Result<DataDir> {
         let lines = digits.chars().map(|digit| format!("echo {};", digit.to_string().repeat(64)));
         let source = KeySource::Command(lines.collect());
-        DataDir::open(path, &Build::current(), Some(&source).filter(|_| !digits.is_empty()))
+        DataDir::open(path, &Build::current(), (!digits.is_empty()).then_some(&source))
     }
 
     fn create_state(data_dir: &DataDir) {

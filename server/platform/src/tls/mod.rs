@@ -307,7 +307,7 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
 
 /// Returns the cryptography of all TLS connections.
 #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but pgwire, tonic and ldap3 are built with it")]
-pub fn crypto_provider() -> Arc<tokio_rustls::rustls::crypto::CryptoProvider> {
+pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

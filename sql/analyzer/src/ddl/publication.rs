@@ -99,7 +99,7 @@ impl PublicationStatement {
                 return Err(newer_syntax_error("SEQUENCES"));
             }
             Node::CreatePublicationStmt(create) => {
-                let members = Some(members(&create.pubobjects)?).filter(|_| !create.for_all_tables);
+                let members = (!create.for_all_tables).then_some(members(&create.pubobjects)?);
                 (text_or_empty(&create.pubname), PublicationAction::Create(members, read_parameters(&create.options)?))
             }
             Node::AlterPublicationStmt(alter) if alter.for_all_tables || alter.for_all_sequences => {

@@ -690,7 +690,7 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     for argument in &function.arguments {
         let mut text = argument_text(writer, argument)?;
         if let Some(default) = &argument.default {
-            let target = Some((argument.ty, -1)).filter(|_| !is_polymorphic(argument.ty));
+            let target = (!is_polymorphic(argument.ty)).then_some((argument.ty, -1));
             text += &format!(
                 " DEFAULT {}",
                 writer.expression(address, default, (Place::FunctionDefault, ExpressionScope::Empty), target)?

@@ -253,7 +253,7 @@ impl Analyzer<'_> {
         for condition in firing.remaining {
             add_filter(&mut query, Some(condition));
         }
-        let original = match Some(Product { query, origin }).filter(|_| !is_replaced) {
+        let original = match (!is_replaced).then_some(Product { query, origin }) {
             Some(original) if is_redirected => self.rewrite_product(original, RewriteState { is_cascaded, ..state })?,
             original => Vec::from_iter(original),
         };

@@ -150,8 +150,8 @@ impl Securable {
             _ => return None,
         };
 
-        let schema = Some(object.schema.as_str())
-            .filter(|_| object.kind.has_sql_definition() && !matches!(class, Class::Schema | Class::Extension));
+        let schema = (object.kind.has_sql_definition() && !matches!(class, Class::Schema | Class::Extension))
+            .then_some(object.schema.as_str());
         Some(Securable::new(class, object.id, schema, &object.name))
     }
 

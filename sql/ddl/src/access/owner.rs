@@ -300,7 +300,7 @@ pub fn dependents(catalog: &CatalogSnapshot, cluster: &CatalogSnapshot, role: u3
         lines.extend(policies.map(|policy| format!("target of policy {} on {description}", policy.name)));
         for default in protection.defaults.iter().filter(|default| default.role == role || default.acl.mentions(role)) {
             let how = if default.role == role { "owner of" } else { "privileges for" };
-            let schema = Some(object.name.as_str()).filter(|_| object.class == Class::Schema);
+            let schema = (object.class == Class::Schema).then_some(object.name.as_str());
             lines.push(format!("{how} {}", default.described(catalog.roles(), schema)));
         }
     }

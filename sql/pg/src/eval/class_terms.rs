@@ -110,7 +110,7 @@ pub fn is_path(type_oid: u32) -> bool {
 
 /// Returns the term of the path with these labels. It begins with the term of each ancestor.
 fn path_term(labels: &[&str]) -> Vec<u8> {
-    let bytes = labels.iter().flat_map(|label| label.bytes().chain([b'.']));
+    let bytes = labels.iter().flat_map(|label| label.bytes().chain(*b"."));
     std::iter::once(b'.').chain(bytes).take(MAX_TERM_BYTES).collect()
 }
 

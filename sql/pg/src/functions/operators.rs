@@ -141,7 +141,7 @@ impl Operator {
         const EQUAL: i16 = 3;
         let [from, to] = [left, right].map(|operand| crate::catalog::types::base_type(operand.ty));
         let row = if is_pseudo_type(self.row.left) {
-            Some(self.row).filter(|_| self.strategy == Some(Strategy::Equal))?
+            (self.strategy == Some(Strategy::Equal)).then_some(self.row)?
         } else {
             builtin::operator_by_oid(builtin::opfamily_member(self.family, from, to, EQUAL)?)?
         };

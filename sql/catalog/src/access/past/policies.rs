@@ -13,7 +13,7 @@ type Filter = Option<Vec<Policy>>;
 /// Returns the filter of `role` for the table with this id, as one catalog has it.
 pub(super) fn filter_in(catalog: &CatalogSnapshot, table: u32, role: u32) -> Filter {
     let mut policies = catalog.binding_policies(catalog.by_id(table)?, role)?;
-    policies.retain(|policy| [b'*', b'r'].map(u32::from).contains(&policy.command) && policy.using.is_some());
+    policies.retain(|policy| b"*r".map(u32::from).contains(&policy.command) && policy.using.is_some());
     Some(policies)
 }
 

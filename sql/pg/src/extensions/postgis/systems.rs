@@ -43,7 +43,7 @@ pub(super) fn to_geography(geometry: Geometry) -> Result<Geometry> {
 /// stored before: their system may have been deleted since, or may come later in a dump.
 pub(super) fn presumed_system(srid: i32) -> Option<UserSystem> {
     let geographic = UserSystem { epsg_code: Some(reference::WGS84), ..UserSystem::default() };
-    user_system(srid).or(Some(geographic).filter(|_| reference::definition(srid).is_none()))
+    user_system(srid).or(reference::definition(srid).is_none().then_some(geographic))
 }
 
 /// Reads a geography from EWKB, in which it is stored and dumped; see [`presumed_system`].

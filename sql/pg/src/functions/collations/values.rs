@@ -118,7 +118,7 @@ impl Collator {
                 for (at, (field_type, field)) in row.types.iter_mut().zip(&mut row.values).enumerate() {
                     let collator = match self.field_collators() {
                         Some(fields) => fields.get(at).copied().flatten(),
-                        None => Some(self).filter(|_| has_database_collation(*field_type)),
+                        None => has_database_collation(*field_type).then_some(self),
                     };
                     if let Some(collator) = collator {
                         *field = collator.map_collated_texts(

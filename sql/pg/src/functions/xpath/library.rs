@@ -109,7 +109,7 @@ fn substring(text: &str, start: f64, end: f64) -> Result<String> {
     let mut part = String::new();
     for (at, letter) in (1_u32..).zip(text.chars()).take_while(|(at, _)| f64::from(*at) < end) {
         interrupt::step(1)?;
-        part.extend(Some(letter).filter(|_| f64::from(at) >= start));
+        part.extend((f64::from(at) >= start).then_some(letter));
     }
     Ok(part)
 }

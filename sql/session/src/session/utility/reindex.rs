@@ -233,8 +233,8 @@ impl Session {
 
         // A table that this transaction has created is "unpublished": no one else sees it, so its rows need no locks.
         let reader = self.transaction().reader_at_new_snapshot(&[table.id]).await?;
-        let locking = Some(self.transaction().row_lock_options(COMMAND_TAG)?)
-            .filter(|_| !reader.is_unpublished(table.storage_id));
+        let locking =
+            (!reader.is_unpublished(table.storage_id)).then_some(self.transaction().row_lock_options(COMMAND_TAG)?);
         let txn = reader.txn(table.storage_id);
         let guard = self.guard();
         let evaluator = &SessionEvaluator::for_maintenance(self, &target.table);
