@@ -30,7 +30,7 @@ use tokio_rustls::{
     },
     server,
 };
-use x509_parser::x509::X509Version;
+use x509_parser::{oid_registry, x509::X509Version};
 
 use self::certificate::Subject;
 
@@ -299,7 +299,9 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     client.alpn_protocols = vec![GRPC.to_vec()];
 
     let mut binding = ScramServerAuth::new();
-    if let Err(error) = binding.configure_certificate(pem::read(certificate)?.as_bytes()) {
+    if !chain.first().is_some_and(has_hash_for_binding) {
+        tracing::info!("SCRAM-SHA-256-PLUS is not offered, because of the algorithm that has signed this certificate");
+    } else if let Err(error) = binding.configure_certificate(pem::read(certificate)?.as_bytes()) {
         tracing::info!(%error, "SCRAM-SHA-256-PLUS is not offered with this certificate");
     }
     Ok(LoadedConfig { server, client: Arc::new(client), channel_binding: binding, chain, roots })
@@ -309,6 +311,22 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
 #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but pgwire, tonic and ldap3 are built with it")]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
+}
+
+/// Returns whether `pgwire` and clients agree on the hash of `certificate` to which SCRAM binds. For other signatures,
+/// such as Ed25519, `pgwire` takes SHA-256, while libpq chooses the binding if it is offered, and then fails.
+fn has_hash_for_binding(certificate: &CertificateDer<'_>) -> bool {
+    let signatures = [
+        oid_registry::OID_PKCS1_SHA1WITHRSA,
+        oid_registry::OID_PKCS1_SHA256WITHRSA,
+        oid_registry::OID_PKCS1_SHA384WITHRSA,
+        oid_registry::OID_PKCS1_SHA512WITHRSA,
+        oid_registry::OID_SIG_ECDSA_WITH_SHA256,
+        oid_registry::OID_SIG_ECDSA_WITH_SHA384,
+        oid_registry::OID_SIG_ECDSA_WITH_SHA512,
+    ];
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return false };
+    signatures.iter().any(|known| known.as_bytes() == parsed.signature_algorithm.algorithm.as_bytes())
 }
 
 #[cfg(test)]
@@ -357,6 +375,19 @@ mod tests {
         running.reload();
         assert_eq!(running.subject().unwrap().name, "unrestricted");
         assert!(!running.current().has_same_certificates(&first));
+    }
+
+    #[test]
+    fn channel_binding_is_not_offered_with_a_signature_that_names_no_hash() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = TlsFiles { certificate: dir.path().join("a.crt"), key: dir.path().join("a.key"), ca: None };
+        for (algorithm, is_offered) in [(&rcgen::PKCS_ECDSA_P256_SHA256, true), (&rcgen::PKCS_ED25519, false)] {
+            let key = rcgen::KeyPair::generate_for(algorithm).unwrap();
+            let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap();
+            fs::write(&files.key, key.serialize_pem()).unwrap();
+            fs::write(&files.certificate, certificate.pem()).unwrap();
+            assert_eq!(load(&files).unwrap().channel_binding.supports_channel_binding(), is_offered);
+        }
     }
 
     #[test]
