@@ -20,12 +20,15 @@ pub fn resident_bytes() -> usize {
 #[allow(unsafe_code)]
 pub fn release_unused_stack() {
     thread_local! {
-        static LOWEST_ADDRESS: Option<*mut u8> = lowest_stack_address();
+        static STACK: Option<(*mut u8, usize)> = stack_of_thread();
     }
-    let Some(lowest) = LOWEST_ADDRESS.with(|lowest| *lowest) else { return };
+    let Some((lowest, stack_bytes)) = STACK.with(|stack| *stack) else { return };
 
+    // A deep recursion of DataFusion or sqlparser goes on in a new mapping. All of the thread's stack is in use then.
     let frame = std::ptr::from_ref(std::hint::black_box(&lowest)).addr();
-    let unused_bytes = frame.saturating_sub(lowest.addr()).saturating_sub(KEPT_STACK_BYTES);
+    let Some(bytes_below) = frame.checked_sub(lowest.addr()).filter(|bytes| *bytes < stack_bytes) else { return };
+
+    let unused_bytes = bytes_below.saturating_sub(KEPT_STACK_BYTES);
     let Some(last_page) = (unused_bytes / PAGE_ALIGNMENT * PAGE_ALIGNMENT).checked_sub(PAGE_ALIGNMENT) else { return };
 
     // A stack is touched page by page, so one page tells whether any below it is resident.
@@ -38,9 +41,9 @@ pub fn release_unused_stack() {
     }
 }
 
-/// Returns the lowest address of the calling thread's stack, which is that of a page.
+/// Returns the lowest address of the calling thread's stack, which is that of a page, and its size in bytes.
 #[allow(unsafe_code)]
-fn lowest_stack_address() -> Option<*mut u8> {
+fn stack_of_thread() -> Option<(*mut u8, usize)> {
     let mut attributes = MaybeUninit::uninit();
     let mut address = null_mut();
     let mut size = 0;
@@ -51,6 +54,6 @@ fn lowest_stack_address() -> Option<*mut u8> {
         }
         let failed = libc::pthread_attr_getstack(attributes.as_ptr(), &raw mut address, &raw mut size);
         libc::pthread_attr_destroy(attributes.as_mut_ptr());
-        (failed == 0).then_some(address.cast())
+        (failed == 0).then_some((address.cast(), size))
     }
 }
