@@ -113,7 +113,7 @@ fn check(bytes: usize) -> SqlResult<()> {
 
     // A key plan computes defaults and constraints on the runtime, which must still accept the request to cancel it.
     if has_blocked_for_long {
-        thread::let_runtime_advance();
+        thread::let_runtime_advance(MAX_BLOCKING);
     }
     if is_running {
         guard.check_interrupts()?;

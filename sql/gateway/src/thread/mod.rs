@@ -20,6 +20,7 @@ use std::{
     panic::{AssertUnwindSafe, resume_unwind},
     sync::Arc,
     task::Poll,
+    time::Duration,
 };
 
 use catalog::error::{SqlError, SqlResult, SqlState};
@@ -193,14 +194,17 @@ fn move_to_thread() -> impl Future<Output = SqlResult<()>> {
     })
 }
 
-/// Blocks until the runtime has run another task. If the caller occupies its last free thread, the runtime starts a new
-/// one in its place.
-pub(crate) fn let_runtime_advance() {
+/// Blocks until the runtime has run another task, or for `max_wait`: its tasks may all wait for a lock of the caller.
+/// If the caller occupies the runtime's last free thread, that starts a new one in its place.
+pub(crate) fn let_runtime_advance(max_wait: Duration) {
     if let Ok(runtime) = Handle::try_current()
         && runtime.runtime_flavor() == RuntimeFlavor::MultiThread
     {
-        // It fails only while the runtime shuts down.
-        _ = tokio::task::block_in_place(|| runtime.block_on(runtime.spawn(async {})));
+        let (sender, has_run) = std::sync::mpsc::channel();
+        tokio::task::block_in_place(|| {
+            runtime.spawn(async move { sender.send(()) });
+            _ = has_run.recv_timeout(max_wait);
+        });
     }
 }
 
@@ -232,7 +236,7 @@ mod tests {
             let mut inner = tokio::task::JoinSet::new();
             inner.spawn(async { sender.send(()) });
             while receiver.try_recv() != Ok(Some(())) {
-                let_runtime_advance();
+                let_runtime_advance(Duration::from_secs(1));
             }
         });
         assert!(tasks.join_next().await.unwrap().is_ok());

@@ -66,7 +66,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("sql/gateway/src/notify.rs", 2, "a request"),
     ("sql/gateway/src/resources/size.rs", 1, "a measurement"),
     ("sql/gateway/src/table_locks/strong.rs", 2, "a release of locks"),
-    ("sql/gateway/src/thread/mod.rs", 1, "it is empty"),
+    ("sql/gateway/src/thread/mod.rs", 1, "it only says that it has run"),
     ("sql/gateway/src/thread/worker.rs", 1, "the pool's demand; each job hands its panic to its session"),
     ("sql/gateway/src/xids/running.rs", 1, "the end of a transaction"),
     ("sql/session/src/session/transaction/commit_wait.rs", 3, "a commit"),
