@@ -456,6 +456,11 @@ impl Session {
             }
             self.commit().await?;
         }
+
+        // Encoding the rows checks for a cancel and the timeout, whose errors would say that nothing was written.
+        if is_complete && (plan.writes || plan.volatile) {
+            gateway::running::end();
+        }
         Ok(running)
     }
 
