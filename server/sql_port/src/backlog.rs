@@ -49,6 +49,11 @@ pub fn statement_bytes(batch_bytes: usize) -> usize {
     SCAN_BYTES + 2 * batch_bytes
 }
 
+/// Returns whether a backlog of `bytes` is more than that of a statement with ordinary batches.
+pub fn is_large(bytes: usize) -> bool {
+    bytes > statement_bytes(ORDINARY_BATCH_BYTES)
+}
+
 /// Returns whether results take so much of the node's memory that stalled ones must give way.
 pub fn is_crowded() -> bool {
     memory::meter().is_some_and(|meter| pressure_of_crowd(meter, RESULT_BYTES.load(Relaxed)).is_some())
@@ -144,8 +149,7 @@ impl Backlog {
         let others_bytes = self.others_bytes();
         // The statements of a burst go on reading ahead after they have been counted, so they are stopped early.
         let is_burst = self.direction == Direction::ToClient && others_bytes > meter.limit_bytes() / 2;
-        let is_large = self.bytes > statement_bytes(ORDINARY_BATCH_BYTES);
-        if is_burst && is_large && meter.pressure(0).0 == MemoryPressure::Critical {
+        if is_burst && is_large(self.bytes) && meter.pressure(0).0 == MemoryPressure::Critical {
             return true;
         }
         others_bytes > meter.limit_bytes() / 4 && meter.lacks(0)

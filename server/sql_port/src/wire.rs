@@ -26,7 +26,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::{
     backend::Backend,
-    backlog::{Backlog, PROGRESS_BYTES, STALL_CHECK_INTERVAL},
+    backlog::{self, Backlog, PROGRESS_BYTES, STALL_CHECK_INTERVAL},
     guard::{
         BadFrame, BadStartup, Frame, {self},
     },
@@ -139,6 +139,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
     /// Notes that a statement holds `bytes` until its output has been sent. Fails if the node has no room for that.
     pub fn hold_statement(&mut self, bytes: usize, forfeit: Forfeit) -> Result<(), WireError> {
         self.forfeit = Some(forfeit);
+        // The last rows of a statement are not worth the connection of a client that may be about to read them.
+        if forfeit == Forfeit::Connection && !backlog::is_large(bytes) {
+            self.backlog.set(self.backlog.bytes().max(bytes));
+        }
         self.backlog.grow_to(bytes).map_err(|error| self.give_way(error))
     }
 

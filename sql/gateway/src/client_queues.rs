@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use catalog::error::{Report, Severity, SqlError, SqlState};
-use table::memory::{KeptMemory, SessionMemory};
+use table::memory::{GUARANTEED_SESSION_BYTES, KeptMemory, SessionMemory};
 
 use crate::notification::Notification;
 
@@ -36,15 +36,20 @@ impl NotificationQueue {
         self.notifications.is_empty()
     }
 
-    /// Adds a notification. Returns false instead if the session may not keep more.
+    /// Adds a notification. Returns false instead if the queue is long, and the session may not keep more.
     pub fn push(&mut self, notification: Notification) -> bool {
         // Sending it takes as much memory again.
         let bytes = 2 * (notification.channel.len() + notification.payload.len() + size_of::<Notification>());
-        let has_room = self.memory.resize_if_room(self.memory.bytes() + bytes);
-        if has_room {
-            self.notifications.push(notification);
+        let queue_bytes = self.memory.bytes() + bytes;
+
+        // A session that takes its notifications must not end for what else it or its group keeps.
+        if queue_bytes <= GUARANTEED_SESSION_BYTES {
+            self.memory.set(queue_bytes);
+        } else if !self.memory.resize_if_room(queue_bytes) {
+            return false;
         }
-        has_room
+        self.notifications.push(notification);
+        true
     }
 
     /// Empties the queue, and returns the notifications oldest first.
@@ -116,12 +121,17 @@ mod tests {
     fn notifications_wait_while_their_group_has_memory() {
         let group = table::memory::GroupMemory::new();
         group.configure(Some(16 << 20), 100);
-        let mut queue = NotificationQueue::new(&SessionMemory::new(Arc::clone(&group)));
+        let session = SessionMemory::new(Arc::clone(&group));
+        let mut queue = NotificationQueue::new(&session);
 
         let notification = || Notification { pid: 1, channel: "c".into(), payload: "p".repeat(7999) };
         let accepted_count = (0..5000).position(|_| !queue.push(notification())).unwrap();
         assert!((700..800).contains(&accepted_count), "{accepted_count}");
         assert_eq!(queue.take().len(), accepted_count);
         assert_eq!(group.used_bytes(), 0);
+
+        let mut statements = KeptMemory::of_session(&session);
+        statements.set(16 << 20);
+        assert!(queue.push(notification()), "a short queue needs no room");
     }
 }

@@ -67,28 +67,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             tokio::task::consume_budget().await;
             let has_room = self.stream.has_room();
             let frame = tokio::select! {
-                            biased;
-                            () = &mut shutdown => return Err(SqlError::terminated().into()),
-                            event = self.stream.exchange() => match event? {
-                                DuplexEvent::Message(frame) => frame,
-                                DuplexEvent::Room => {
-            self.stream.release_statement();
-            continue;
-            }
-                                DuplexEvent::Closed => return Err(MessageError::Disconnection),
-                            },
-                            messages = sender.next(has_room) => {
-                                let now_us = sender.now_us();
-                                for message in messages? {
-                                    self.stream.say().copy_data_with(|out| message.encode(now_us, out));
-                                }
-                                if !self.stream.has_room() {
-                                    let bytes = backlog::statement_bytes(self.stream.unsent_bytes());
-                                    self.stream.hold_statement(bytes, Forfeit::Statement)?;
-                                }
-                                continue;
-                            }
-                        };
+                biased;
+                () = &mut shutdown => return Err(SqlError::terminated().into()),
+                event = self.stream.exchange() => match event? {
+                    DuplexEvent::Message(frame) => frame,
+                    DuplexEvent::Room => {
+                        self.stream.release_statement();
+                        continue;
+                    }
+                    DuplexEvent::Closed => return Err(MessageError::Disconnection),
+                },
+                messages = sender.next(has_room) => {
+                    let now_us = sender.now_us();
+                    for message in messages? {
+                        self.stream.say().copy_data_with(|out| message.encode(now_us, out));
+                    }
+                    if !self.stream.has_room() {
+                        let bytes = backlog::statement_bytes(self.stream.unsent_bytes());
+                        self.stream.hold_statement(bytes, Forfeit::Statement)?;
+                    }
+                    continue;
+                }
+            };
 
             let kind = frame.kind();
             match frame.decode() {
