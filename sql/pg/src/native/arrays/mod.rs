@@ -2,7 +2,8 @@
 //!
 //! Most of rupg's kernels pass once over their arguments, and are borrowed. Three kinds of function are not linear:
 //!
-//! - Those that pair the elements of two values, or sort them, have bodies of our own ([`search`], [`multirange`]).
+//! - Those that pair the elements of two values, or sort them, have bodies of our own ([`search`], [`sweep`],
+//!   [`multirange`]).
 //! - Those that repeat a value or print it can make a result far larger than their arguments. They reserve its memory
 //!   first, or as it grows ([`output`]).
 //! - An input function costs what the input functions of the elements cost, so it calls them through their gate
@@ -15,6 +16,7 @@ mod multirange;
 mod output;
 mod search;
 mod sort;
+mod sweep;
 
 use rupg_common::Error;
 use rupg_func::Call;
@@ -49,10 +51,6 @@ pub(super) const ENTRIES: &[Entry] = &[
          multirange_adjacent_multirange multirange_adjacent_range range_adjacent_multirange
          multirange_after_multirange multirange_after_range range_after_multirange
          multirange_before_multirange multirange_before_range range_before_multirange
-         multirange_contained_by_multirange multirange_contained_by_range range_contained_by_multirange
-         multirange_contains_multirange multirange_contains_range range_contains_multirange
-         multirange_contains_elem elem_contained_by_multirange
-         multirange_overlaps_multirange multirange_overlaps_range range_overlaps_multirange
          multirange_overleft_multirange multirange_overleft_range range_overleft_multirange
          multirange_overright_multirange multirange_overright_range range_overright_multirange",
     ),
@@ -86,10 +84,16 @@ pub(super) const ENTRIES: &[Entry] = &[
          multirange_out anymultirange_out anycompatiblemultirange_out",
         output::text_form,
     ),
-    Entry::cost(
-        Cost::Estimated(multirange::sweep_cost),
-        "multirange_intersect multirange_intersect_agg_transfn multirange_minus",
+    Entry::own("multirange_intersect multirange_intersect_agg_transfn", sweep::intersection),
+    Entry::own("multirange_minus", sweep::difference),
+    Entry::own("multirange_overlaps_multirange multirange_overlaps_range range_overlaps_multirange", sweep::overlaps),
+    Entry::own("multirange_contains_multirange multirange_contains_range range_contains_multirange", sweep::contains),
+    Entry::own(
+        "multirange_contained_by_multirange multirange_contained_by_range range_contained_by_multirange",
+        sweep::is_contained,
     ),
+    Entry::own("multirange_contains_elem", sweep::has_element::<0>),
+    Entry::own("elem_contained_by_multirange", sweep::has_element::<1>),
     Entry::own("multirange_constructor2", multirange::from_array),
     Entry::own("multirange_union", multirange::union),
     Entry::own("array_to_text array_to_text_null", output::array_to_string),
@@ -158,6 +162,11 @@ fn largest_part(value: &Value) -> usize {
         Value::Multirange(ranges) => ranges.iter().map(of_range).max().unwrap_or(0),
         _ => value_bytes(value),
     }
+}
+
+/// Returns what a value adds to the cost of a comparison. rupg reads all of a number, however short the other one is.
+fn comparison_steps(value: &Value) -> usize {
+    1 + value_bytes(value) / 16
 }
 
 /// Returns the type of the elements of the argument at a position.

@@ -4,21 +4,23 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_types::{Range, Value};
 
-use super::{largest_part, search::sort_key, sort_by, wrong_arguments};
-use crate::{
-    interrupt, kernel,
-    native::{Estimate, cost::size_of_arguments},
-};
+use super::{comparison_steps, search::sort_key, sort_by, wrong_arguments};
+use crate::{interrupt, kernel, native::cost::size_of_arguments};
 
-/// So many ranges are merged without a check for interrupts.
-const BATCH: usize = 256;
-/// A step copies so many bytes.
-const COPIED_BYTES_PER_STEP: usize = 64;
+/// Ranges are merged in batches of about so many steps, without a check for interrupts.
+const BATCH_STEPS: usize = 4096;
+/// The steps of a range, without those of its bounds.
+const RANGE_STEPS: usize = 12;
 
 /// Returns the multirange of the type `type_oid` that covers these ranges.
 pub(crate) fn multirange_of(type_oid: u32, mut ranges: Vec<Range>) -> Result<Value> {
     kernel::register_type(type_oid);
-    if ranges.len() > BATCH {
+
+    // The longest bounds may be compared and copied for each range.
+    let bound_steps = ranges.iter().map(|range| comparison_steps(&range.lower) + comparison_steps(&range.upper));
+    let range_steps = RANGE_STEPS + bound_steps.max().unwrap_or(0);
+    let batch_length = BATCH_STEPS.div_ceil(range_steps);
+    if ranges.len() > batch_length {
         ranges = sorted(type_oid, ranges)?;
     }
 
@@ -27,9 +29,8 @@ pub(crate) fn multirange_of(type_oid: u32, mut ranges: Vec<Range>) -> Result<Val
     let mut rest = ranges.into_iter();
     while rest.len() > 0 {
         // Of those merged so far, only the last can reach the ranges that follow.
-        let batch = Vec::from_iter(merged.pop().into_iter().chain(rest.by_ref().take(BATCH)));
-        let largest = batch.iter().map(|range| largest_part(&range.lower) + largest_part(&range.upper)).max();
-        interrupt::step(batch.len() * (16 + largest.unwrap_or(0) / COPIED_BYTES_PER_STEP))?;
+        let batch = Vec::from_iter(merged.pop().into_iter().chain(rest.by_ref().take(batch_length)));
+        interrupt::step(batch.len() * range_steps)?;
         if let Value::Multirange(batch) = rupg_func::range_agg(type_oid, batch)? {
             merged.extend(batch);
         }
@@ -74,15 +75,4 @@ pub(super) fn union(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Multirange(left), Value::Multirange(right)] = arguments else { return Err(wrong_arguments()) };
     interrupt::allocate(size_of_arguments(arguments))?;
     multirange_of(call.ret, [&left[..], &right[..]].concat())
-}
-
-/// An intersection or a difference passes once over both multiranges, but may copy one bound for each range.
-pub(super) fn sweep_cost(_: &Call<'_>, arguments: &[Value]) -> Estimate {
-    let count = |value: &Value| if let Value::Multirange(ranges) = value { ranges.len() } else { 0 };
-    let ranges: usize = arguments.iter().map(count).sum();
-    let largest = arguments.iter().map(largest_part).max().unwrap_or(0);
-    Estimate {
-        steps: ranges as f64 * (largest / COPIED_BYTES_PER_STEP) as f64,
-        bytes: 4.0 * size_of_arguments(arguments) as f64,
-    }
 }

@@ -6,7 +6,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_types::{Array, Value};
 
-use super::{ELEMENT_BYTES, element_type, wrong_arguments};
+use super::{ELEMENT_BYTES, comparison_steps, element_type, wrong_arguments};
 use crate::{
     eval::{copy_of, stored_sort_key, value_bytes},
     interrupt, tree,
@@ -21,17 +21,17 @@ const ENTRY_BYTES: usize = 64;
 struct Needle<'a> {
     type_oid: u32,
     value: &'a Value,
-    /// What one comparison may cost.
+    /// What it adds to the cost of each comparison.
     steps: usize,
 }
 
 impl<'a> Needle<'a> {
     fn new(type_oid: u32, value: &'a Value) -> Self {
-        Needle { type_oid, value, steps: 1 + value_bytes(value) / 16 }
+        Needle { type_oid, value, steps: comparison_steps(value) }
     }
 
     fn matches(&self, element: &Option<Value>) -> Result<bool> {
-        interrupt::step(self.steps)?;
+        interrupt::step(self.steps + element.as_ref().map_or(0, comparison_steps))?;
         match element {
             None => Ok(self.value.is_null()),
             Some(_) if self.value.is_null() => Ok(false),
