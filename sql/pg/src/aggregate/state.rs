@@ -17,7 +17,7 @@ use super::{
 use crate::{
     Runtime,
     catalog::{self, AggregateKind},
-    eval::{SortOrder, fast_path, function},
+    eval::{SortOrder, copy_of, fast_path, function},
     oids::FIRST_USER,
     parse::parsed::not_yet,
     tree::Aggref,
@@ -146,7 +146,7 @@ impl AggregateState {
             (AggregateState::Interval { .. }, _) => return Err(super::wrong_input_error()),
             (AggregateState::Extreme(best, keeps), [value, ..]) => {
                 if fast_path::compare(best, value) != Some(*keeps) {
-                    *best = value.clone();
+                    *best = copy_of(value)?;
                 }
             }
             (AggregateState::MovingExtreme(extreme), [value, ..]) => extreme.add(value),
@@ -209,7 +209,7 @@ impl Accumulator {
             }
             AggregateState::Interval { sum, is_average: false } => sum.sum(),
             AggregateState::Interval { sum, is_average: true } => sum.average(runtime),
-            AggregateState::Extreme(best, _) => Ok(best.clone()),
+            AggregateState::Extreme(best, _) => copy_of(best),
             AggregateState::MovingExtreme(extreme) => Ok(extreme.result()),
             AggregateState::Collection(collection) => collection.result(runtime),
             AggregateState::OrderedSet(set) => set.result(),

@@ -9,7 +9,7 @@ use rupg_types::{Value, oid};
 use crate::{
     Runtime,
     catalog::{self, Aggregate},
-    eval::function::Function,
+    eval::{copy_of, function::Function},
     functions::{bivariate, collations},
     oids::is_user_defined,
     tree,
@@ -168,8 +168,8 @@ impl TransitionState {
     }
 
     pub fn result(&self, runtime: &Runtime<'_>) -> Result<Value> {
-        let Some((function, count)) = &self.functions.final_function else { return Ok(self.state.clone()) };
-        let mut arguments = vec![self.state.clone()];
+        let Some((function, count)) = &self.functions.final_function else { return copy_of(&self.state) };
+        let mut arguments = vec![copy_of(&self.state)?];
         arguments.resize(*count, Value::Null);
         // Only the type of the extra argument matters.
         arguments.extend(self.functions.collation_type.filter(|_| takes_collation(function.row.oid)).map(Value::Oid));
@@ -190,7 +190,7 @@ fn advance_state(function: &Function, state: &mut Value, arguments: &[Value], ru
         if array.values.len() == array.values.capacity() {
             crate::interrupt::allocate(2 * size_of_val(&array.values[..]))?;
         }
-        array.values.push(Some(crate::eval::copy_of(element)?).filter(|element| !element.is_null()));
+        array.values.push(Some(copy_of(element)?).filter(|element| !element.is_null()));
         dimension.len += 1;
         return Ok(());
     }

@@ -12,7 +12,7 @@ use catalog::error::{SqlError, SqlResult, sqlstate};
 use pg::{
     Value,
     aggregate::{Accumulator, AggregateFunction, AggregateInput},
-    eval::{LARGE_VALUE_BYTES, value_bytes},
+    eval::{LARGE_VALUE_BYTES, copy_of, value_bytes},
     window::{PartitionFunction, WindowFunction},
 };
 use planner::plan::{Scalar, Window};
@@ -177,7 +177,7 @@ impl WindowFunctionState {
         rows: &mut PartitionReader,
     ) -> SqlResult<Value> {
         if let Some((_, value)) = self.previous_result.as_ref().filter(|(previous_frame, _)| *previous_frame == frame) {
-            return Ok(value.clone());
+            return Ok(copy_of(value)?);
         }
 
         // The previous state serves if it has no row beyond the frame's first part, and those before it can be removed.
@@ -211,7 +211,7 @@ impl WindowFunctionState {
         // A state that also has rows from beyond an EXCLUDE gap is no single range, and cannot be reused.
         self.accumulator = other_parts.iter().all(Range::is_empty).then_some(accumulator);
         self.accumulated_rows = first_part;
-        self.previous_result = Some((frame, value.clone()));
+        self.previous_result = Some((frame, copy_of(&value)?));
         Ok(value)
     }
 }

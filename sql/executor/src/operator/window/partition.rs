@@ -4,6 +4,7 @@ use catalog::error::{SqlError, SqlResult};
 use pg::{
     Value,
     aggregate::{AggregateFunction, AggregateInput},
+    interrupt,
 };
 use planner::plan::{Scalar, Window};
 use table::spill::{RecordStore, SpillSpace};
@@ -58,6 +59,8 @@ impl Partition {
         let record = self.buffered_rows.as_mut().map_or(Ok(None), |store| store.get(row))?;
         let (group, bytes) =
             record.and_then(<[u8]>::split_first_chunk).ok_or_else(|| SqlError::internal("a window has lost a row"))?;
+        // A row may be large, and is read again for each row whose frame has it.
+        interrupt::allocate(bytes.len())?;
         Ok((i64::from_le_bytes(*group), bytes))
     }
 }
@@ -202,10 +205,15 @@ impl PartitionReader<'_, '_> {
         *length += 1;
 
         let Some(store) = store else { return Ok(()) };
+        let mut written_bytes = 0;
         store.push_with(|record| {
+            let start = record.len();
             record.extend_from_slice(&last_group.to_le_bytes());
             self.execution.serialize(&self.node.input.output, record);
-        })
+            written_bytes = record.len() - start;
+        })?;
+        // The input may repeat a large value without any work of its own.
+        Ok(interrupt::allocate(written_bytes)?)
     }
 
     /// Puts the input's current row back into the registers, if a buffered row has taken its place.
