@@ -190,7 +190,8 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
 /// The `pg_proc` oids of ILIKE and NOT ILIKE for `text` and `character`. The variants for `name` are not listed: that
 /// type has the collation "C".
 const ILIKE: [u32; 4] = [1633, 1634, 1660, 1661];
-/// The made-up `pg_proc.oid` of FlareDB's internal function [`patterns::match_array`]. PostgreSQL has no function with this oid.
+/// The made-up `pg_proc.oid` of FlareDB's internal function [`patterns::match_array`]. PostgreSQL has no function
+/// with this oid.
 const MATCH_ARRAY: u32 = 9989;
 /// The `pg_proc.oid` of `lower(text)`.
 const LOWER: u32 = 870;

@@ -1,5 +1,8 @@
 //! User maps, in the format of `pg_ident.conf` (manual, 20.2). They say which external identity may log in as which
 //! role. Pure logic, without I/O.
+//!
+//! The crate `regex` decides whether a pattern is valid and matches, and not SQL's matcher. Release 0.2 has stored maps
+//! in that crate's syntax, and its nodes read new maps with it. It also takes linear time, and nothing cancels a login.
 
 use pg::login_pattern;
 use regex::{Regex, bytes};
@@ -153,7 +156,7 @@ impl AllowedIdentities {
             IdentityPattern::Exact(name) => name == identity,
             IdentityPattern::Matching(regex) => is_match(regex, identity),
             IdentityPattern::Capturing { regex, template, user } => {
-                // The first search takes linear time, and refuses a pattern that is nested too deeply for the second.
+                // The first search refuses back references, with which the second could take exponential time.
                 is_match(regex, identity)
                     && login_pattern::first_group(regex, identity)
                         .is_some_and(|group| template.replacen(FIRST_GROUP, &group, 1) == *user)
