@@ -522,7 +522,8 @@ fn param_index(name: &str) -> Result<usize, CompileError> {
 
 /// Compiles a numeric literal. As in PostgreSQL, its type is the first of integer, bigint and numeric that can hold it.
 fn compile_number(digits: &str) -> CompileResult {
-    if digits.contains('_') {
+    // Leave `1_000`, `0x1F`, `0o17` and `0b11` to the analyser.
+    if !digits.bytes().all(|byte| byte.is_ascii_digit() || b".eE+-".contains(&byte)) {
         return Err(CompileError::Unknown);
     }
     if let Ok(value) = digits.parse::<i32>() {

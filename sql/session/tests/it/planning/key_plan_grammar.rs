@@ -52,15 +52,19 @@ const TOKENS: &str = r#"== = <> != <=> < >= + - * / % ^ || && ! ~ :: . , ( ) [ ]
     EXCEPT FINAL ORDINALITY WITH int int8 text double float char date bool string unsigned"#;
 
 /// Statements that sqlparser accepts, and that PostgreSQL refuses or reads differently.
-const LISTED: [&str; 18] = [
+const LISTED: [&str; 22] = [
     "DELETE FROM t WHERE id == 1",
     "DELETE t WHERE id = 1",
     "INSERT t VALUES (3, 'a')",
     "INSERT INTO t (id, s) VALUE (3, 'a')",
+    "INSERT INTO t BY NAME VALUES (3, 'a')",
     "INSERT INTO t (t.id) VALUES (3)",
     "INSERT INTO t VALUES (3) FETCH FIRST 0 ROWS ONLY",
     "INSERT INTO t (id, n) VALUES (3, 1) RETURNING * EXCEPT (n)",
     "SELECT 1e FROM t WHERE id = 1",
+    "SELECT 0x7 / 2 FROM t WHERE id = 1",
+    "SELECT -0o17 FROM t WHERE id = 1",
+    "SELECT 0B11 FROM t WHERE id = 1",
     "SELECT user FROM t WHERE id = 1",
     "SELECT s FROM ONLY t WHERE id = 1",
     "SELECT s FROM elsewhere.public.t WHERE id = 1",
