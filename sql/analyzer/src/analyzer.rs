@@ -255,8 +255,12 @@ impl<'a> Analyzer<'a> {
             let runtime = Runtime::for_analysis(session, self.catalog);
             runtime.input(ty, text, typmod).inspect(|value| self.record_identifiers(ty, value, &runtime))
         };
+        let in_session = || input(self.session).inspect(|value| self.record_clock(ty, text, typmod, value));
+
+        // What is compiled from a stored text is kept for all sessions, and so is its error.
         match &self.source.stored {
-            None => input(self.session).inspect(|value| self.record_clock(ty, text, typmod, value)),
+            None if self.source.is_bound => pg::interrupt::shielded(in_session),
+            None => in_session(),
             Some(sql) if sql.path().is_empty() => pg::interrupt::shielded(|| input(&FIXED)),
             Some(sql) => {
                 pg::interrupt::shielded(|| input(&SessionSnapshot { schemas: sql.schemas(), ..FIXED.clone() }))

@@ -54,3 +54,18 @@ fn stored_texts_analyse_to_the_same_trees() {
         assert_eq!(analysis.unwrap_or_else(|error| panic!("{sql}: {error:?}")).statements.len(), 1, "{sql}");
     }
 }
+
+#[test]
+fn no_interrupt_fails_a_literal_of_a_stored_text() {
+    let catalog = MemoryCatalog::builtin();
+    let session = SessionSnapshot::without_path();
+    let parsed = pg::parse(&format!("SELECT '{{{}1}}'::int[]", "1,".repeat(200_000))).unwrap();
+    let analyze_cancelled = |is_bound| {
+        let mut analyzer = Analyzer::new(&catalog, &session).with_bound_text(is_bound);
+        let cancel = |_| Err(pg::Error::new(pg::SqlState::QUERY_CANCELED, "cancelled"));
+        pg::interrupt::checked(cancel, || analyzer.statement(parsed[0].node()))
+    };
+
+    assert!(analyze_cancelled(true).is_ok());
+    assert_eq!(analyze_cancelled(false).unwrap_err().state(), pg::SqlState::QUERY_CANCELED);
+}
