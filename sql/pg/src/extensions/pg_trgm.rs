@@ -162,7 +162,7 @@ fn show_trigrams(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// Formats a trigram for `show_trgm`: as text if it is printable, otherwise in hexadecimal.
 fn format_trigram(trigram: [i8; 3]) -> String {
     let bytes = trigram.map(|byte| byte as u8);
-    let is_printable = bytes.iter().all(|byte| byte.is_ascii_graphic() || *byte == b' ');
+    let is_printable = bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b' ');
     if is_printable {
         bytes.iter().map(|byte| char::from(*byte)).collect()
     } else {
@@ -328,6 +328,7 @@ mod tests {
         let texts: Vec<String> =
             trigram_set("Cat 9é", LetterRules::Unicode).unwrap().into_iter().map(format_trigram).collect();
         assert_eq!(texts, ["0xb8ca58", "0xcc9b12", "  9", "  c", " ca", "at ", "cat"]);
+        assert_eq!(format_trigram([0x53, 0x75, 0x23]), "0x537523");
         assert_eq!(similarity_of("жук", "жуки бегут")[1], 0.75);
     }
 }
