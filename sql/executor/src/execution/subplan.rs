@@ -62,7 +62,7 @@ impl SubplanState {
         }
 
         if let Some(value) = &self.cached_result {
-            return Ok(value.clone());
+            return Ok(eval::copy_of(value)?);
         }
 
         // A serial number tells this outer row from others with equal values, so that volatile results inside the
@@ -95,7 +95,7 @@ impl SubplanState {
             }
         };
 
-        Ok(self.cached_result.insert(value).clone())
+        Ok(eval::copy_of(self.cached_result.insert(value))?)
     }
 
     /// Collects the subquery's values for `ARRAY(SELECT …)`. They cannot spill to disk, so this fails with 53200 unless

@@ -40,7 +40,7 @@ impl<'a> Compiler<'a> {
     pub fn compile(self, expr: &Expr) -> Result<CompiledExpr> {
         Ok(match self.compile_with_key(expr)? {
             (CompiledExpr::Computation(compute), Some(key)) if !is_cheap(expr) => {
-                CompiledExpr::computation(move |scope| scope.memoize(key, |scope| compute(scope)))
+                CompiledExpr::computation(move |scope| scope.memoize_value(key, |scope| compute(scope)))
             }
             (node, _) => node,
         })

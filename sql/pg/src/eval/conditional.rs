@@ -5,6 +5,7 @@ use rupg_types::{Value, oid};
 
 use super::{
     compiler::Compiler,
+    copy::copy_of,
     fast_path,
     function::Function,
     node::{CompiledExpr, EvalScope, malformed_expr_error, with_evaluated_pair},
@@ -106,7 +107,7 @@ impl Compiler<'_> {
             with_evaluated_pair(&pair, scope, |left, right, scope| {
                 let is_equal =
                     !left.is_null() && !right.is_null() && equal.test(left, right, scope.runtime())? == Some(true);
-                Ok(if is_equal { Value::Null } else { left.clone() })
+                if is_equal { Ok(Value::Null) } else { copy_of(left) }
             })
         }))
     }

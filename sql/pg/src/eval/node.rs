@@ -52,6 +52,14 @@ impl<'a> EvalScope<'a> {
         }
         Ok(value)
     }
+
+    /// Like [`EvalScope::memoize`], for a value, which may be large. Fails like [`copy_of`].
+    pub fn memoize_value(&mut self, key: MemoKey, compute: impl FnOnce(&mut Self) -> Result<Value>) -> Result<Value> {
+        match self.environment.memo().and_then(|memo| memo.get::<Value>(key)) {
+            Some(cached) => copy_of(cached),
+            None => self.memoize(key, compute),
+        }
+    }
 }
 
 type Closure<T> = Box<dyn Fn(&mut EvalScope<'_>) -> Result<T> + Send + Sync>;

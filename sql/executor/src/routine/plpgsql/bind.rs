@@ -100,7 +100,7 @@ impl VariableParamMap {
         if let Some(read) = element_read {
             return call.eval_bound_expression(read, self);
         }
-        let Some((field_index, name)) = field else { return Ok(call.variable_values[*variable].clone()) };
+        let Some((field_index, name)) = field else { return pg::eval::copy_of(&call.variable_values[*variable]) };
 
         // The field is usually where it was at the analysis. Otherwise it is looked up by name.
         let unchanged_shape = call.variable_row_shapes[*variable]
@@ -120,10 +120,10 @@ impl VariableParamMap {
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
 
-        Ok(match &call.variable_values[*variable] {
-            Value::Record(row) => row.values.get(field_index).cloned().unwrap_or(Value::Null),
-            _ => Value::Null,
-        })
+        match &call.variable_values[*variable] {
+            Value::Record(row) => row.values.get(field_index).map_or(Ok(Value::Null), pg::eval::copy_of),
+            _ => Ok(Value::Null),
+        }
     }
 
     /// Returns the current values of all parameters. Fails like [`VariableBinding::parameter_value`].
