@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, io::ErrorKind, panic::AssertUnwindSafe, path::Path, sync::Arc};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use proto::{LogIndex, RegionId, Term};
 use raft::eraftpb::{Entry, HardState};
 use raft_engine::{Command, Config, Engine, MessageExt, ReadableSize, RecoveryMode};
@@ -190,10 +190,11 @@ impl FileLog {
         for region in self.engine.raft_groups().into_iter().map(RegionId) {
             let mut next_index = 0;
             loop {
-                let page = {
-                    let _no_writes = self.writer.lock();
-                    self.stored_entries_from(region, next_index, Some(COUNT_PAGE_BYTES))?
-                };
+                let no_writes = self.writer.lock();
+                let page = self.stored_entries_from(region, next_index, Some(COUNT_PAGE_BYTES))?;
+                // Otherwise this loop takes the lock again before a waiting write wakes up.
+                MutexGuard::unlock_fair(no_writes);
+
                 let Some(last) = page.last() else { break };
                 next_index = last.index + 1;
                 for stored in &page {
@@ -214,14 +215,11 @@ impl FileLog {
         let Some(key_ring) = self.encryption.key_ring() else { return Ok(()) };
         let current = key_ring.keys().current_id();
         // A write that has begun under an old key may create a region's log, so the list waits for it.
-        let regions = {
-            let _no_writes = self.writer.lock();
-            self.engine.raft_groups()
-        };
+        let mut writer = self.writer.lock();
+        for region in self.engine.raft_groups().into_iter().map(RegionId) {
+            MutexGuard::bump(&mut writer);
 
-        for region in regions.into_iter().map(RegionId) {
             // Entries are written in the order of their indexes, so the first one has the oldest key.
-            let mut writer = self.writer.lock();
             let Some(first) = self.stored_entries_from(region, 0, Some(0))?.pop() else { continue };
             if self.key_id_of(region, &first)? >= current {
                 continue;

@@ -166,6 +166,7 @@ impl GraphUpdate {
                 return Err(MvccError::Pushdown(reason));
             }
             graph.recently_written_keys.add(key.clone(), commit_ts);
+            parking_lot::RwLockWriteGuard::unlock_fair(graph);
             applied_changes.push((key, write));
         }
 

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use proto::KeyRange;
 use rocksdb::{LiveFile, ReadOptions};
 
@@ -140,7 +140,15 @@ impl RocksEngine {
 
     /// Rewrites the start of the next range, up to a region's border at most. Returns whether more can be done at once.
     fn rewrite_next_range(&self) -> Result<bool, EngineError> {
-        let Some(_gate) = self.table_repair.write_gate.try_write_for(MAX_WRITE_GATE_WAIT) else { return Ok(false) };
+        let Some(gate) = self.table_repair.write_gate.try_write_for(MAX_WRITE_GATE_WAIT) else { return Ok(false) };
+        let has_more = self.rewrite_next_range_alone();
+        // Otherwise the next range takes the gate before the waiting writes wake up.
+        RwLockWriteGuard::unlock_fair(gate);
+        has_more
+    }
+
+    /// The caller holds the write gate.
+    fn rewrite_next_range_alone(&self) -> Result<bool, EngineError> {
         let mut damaged_table = self.table_repair.damaged_table.lock();
         let Some(DamagedTable { cf, progress, .. }) = &mut *damaged_table else { return Ok(false) };
         let untried_range = progress.next_untried_range();
