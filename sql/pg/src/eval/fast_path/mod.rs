@@ -140,13 +140,17 @@ pub fn compare(left: &Value, right: &Value) -> Option<Ordering> {
 }
 
 fn compare_numerics(left: &Numeric, right: &Numeric) -> Ordering {
+    use rupg_types::NumericSign::{Negative, Positive};
+
     fn magnitude(number: &Numeric) -> (bool, i16, &[i16]) {
         (!number.digits().is_empty(), number.weight(), number.digits())
     }
-    if [left.sign(), right.sign()] == [rupg_types::NumericSign::Positive; 2] {
-        magnitude(left).cmp(&magnitude(right))
-    } else {
-        left.compare(right)
+    match (left.sign(), right.sign()) {
+        (Positive, Positive) => magnitude(left).cmp(&magnitude(right)),
+        (Negative, Negative) => magnitude(right).cmp(&magnitude(left)),
+        (Negative, Positive) => Ordering::Less,
+        (Positive, Negative) => Ordering::Greater,
+        _ => left.compare(right),
     }
 }
 
