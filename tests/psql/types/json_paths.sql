@@ -32,6 +32,14 @@ CREATE TABLE kept AS SELECT t::jsonpath AS p FROM unnest(ARRAY[
 ]) t;
 SELECT p, jsonb_path_query_array('[-5, 1, 2]', p) FROM kept;
 
+-- So it does inside of other values, and in definitions.
+CREATE DOMAIN path_list AS jsonpath[];
+CREATE TYPE named_path AS (name text, p jsonpath);
+CREATE TABLE nested (a jsonpath[], d path_list, r named_path, rs named_path[], p jsonpath DEFAULT '$[*] ? ((@ + 1).abs() > 2)');
+INSERT INTO nested SELECT ARRAY[NULL, p], ARRAY[p], ('x', p)::named_path, ARRAY[('x', p)::named_path] FROM kept LIMIT 1;
+CREATE VIEW literal_paths AS SELECT '{"$[*] ? ((@ + 1).abs() > 2)"}'::jsonpath[] AS l;
+SELECT jsonb_path_query_array('[-5, 1, 2]', unnest(ARRAY[a[2], d[1], (r).p, (rs[1]).p, p, l[1]])) FROM nested, literal_paths;
+
 -- A long path can be stored, although its text gets a pair of parentheses for each operator.
 CREATE TABLE paths AS SELECT ('$ ? (' || string_agg('@ == ' || i, ' || ') || ')')::jsonpath AS p FROM generate_series(1, 2000) i;
 SELECT jsonb_path_query('[0, 2000, 2001]', p) FROM paths;

@@ -25,7 +25,7 @@ impl Deparser<'_> {
         {
             return Ok(text.clone());
         }
-        let mut value = value.clone();
+        let mut value = if self.is_stored() { pg::stored::for_literal(value).into_owned() } else { value.clone() };
         self.adapt_fields(ty, &mut value)?;
         Runtime::for_analysis(self.session, self.catalog).output(ty, &value)
     }

@@ -93,8 +93,9 @@ impl ScalarConversion for OidsToNames {
 
 /// Returns the stored form of a non-NULL value. Fails as the type's send function does.
 pub fn encode(type_oid: u32, value: &Value) -> Result<Vec<u8>> {
+    // The send functions copy bytes, whatever their type.
+    let value = &*json::path::with_exact_texts(value, |text| Value::Bytea([vec![json::BINARY_VERSION], text].concat()));
     match (labels_in(type_oid)?, value) {
-        (_, Value::JsonPath(path)) => Ok([vec![json::BINARY_VERSION], json::path::exact_text(path)].concat()),
         (Labels::Nowhere, _) => io::send(type_oid, value),
         (Labels::Whole, Value::Oid(label)) => Ok(label.to_be_bytes().to_vec()),
         _ => {
@@ -104,6 +105,11 @@ pub fn encode(type_oid: u32, value: &Value) -> Result<Vec<u8>> {
             Ok(stored)
         }
     }
+}
+
+/// Returns a value to print in place of this one in a stored definition, so that each `jsonpath` in it is read back.
+pub fn for_literal(value: &Value) -> Cow<'_, Value> {
+    json::path::with_exact_texts(value, |text| Value::Text(String::from_utf8_lossy(&text).into_owned()))
 }
 
 /// Undoes [`encode`]. Fails with 22P03 for malformed bytes. No interrupt fails it, because its callers would take that
@@ -251,4 +257,23 @@ fn with_label_names(type_oid: u32, stored: &[u8]) -> Result<Vec<u8>> {
     let mut binary = Vec::with_capacity(2 * stored.len());
     OidsToNames.convert_value(type_oid, stored, &mut binary, 0)?;
     Ok(binary)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_read_back_from_inside_of_an_array_and_a_row() {
+        let session = SessionSnapshot::default();
+        let paths = io::input(oid::JSONPATH_ARRAY, -1, r#"{NULL, $, "$ ? ((@ + 1).abs() > 2)"}"#, &session).unwrap();
+        assert_eq!(decode(oid::JSONPATH_ARRAY, &encode(oid::JSONPATH_ARRAY, &paths).unwrap()).unwrap(), paths);
+
+        let literal = io::output(oid::JSONPATH_ARRAY, &for_literal(&paths), &session).unwrap().unwrap();
+        assert_eq!(io::input(oid::JSONPATH_ARRAY, -1, &literal, &session).unwrap(), paths);
+
+        let field = encode(oid::JSONPATH_ARRAY, &paths).unwrap();
+        let row = Value::Record(Box::new(Record::new(vec![oid::JSONPATH_ARRAY], vec![paths])));
+        assert!(encode(oid::RECORD, &row).unwrap().ends_with(&field));
+    }
 }

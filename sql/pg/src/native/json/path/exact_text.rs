@@ -2,21 +2,73 @@
 //!
 //! PostgreSQL prints no parentheses around some operations that an accessor follows: `$ ? ((@ + 1).abs() > 2)` becomes
 //! `$?(@ + 1.abs() > 2)`. That text is another path, or none, so such a path is written with all parentheses.
+//!
+//! The parser cannot make up for them: `(@ + 2 * 1).abs()` and `@ + (2 * 1).abs()` have the same usual text.
 
-use rupg_types::{Chain, JsonPath, PathItem, PathOp};
+use std::borrow::Cow;
+
+use rupg_types::{Chain, JsonPath, PathItem, PathOp, Range, Value};
 
 use super::items;
 
 /// Returns a text that [`parse`](super::parse) reads as `path`. For most paths, that is their usual text.
 pub(crate) fn exact_text(path: &JsonPath) -> Vec<u8> {
     let mut out = Vec::new();
-    if needs_parentheses(&path.expr) || items(path).any(has_operand_that_needs_parentheses) {
+    if has_wrong_text(path) {
         out.extend(if path.lax { "" } else { "strict " }.bytes());
         write_chain(&path.expr, &mut out);
     } else {
         rupg_types::jsonpath_deparse(path, &mut out);
     }
     out
+}
+
+/// Replaces each path within a value whose usual text is wrong with what `stand_in` makes of its [`exact_text`].
+pub(crate) fn with_exact_texts(value: &Value, stand_in: fn(Vec<u8>) -> Value) -> Cow<'_, Value> {
+    if !holds_wrong_text(value) {
+        return Cow::Borrowed(value);
+    }
+    let mut value = value.clone();
+    replace_paths(&mut value, stand_in);
+    Cow::Owned(value)
+}
+
+fn holds_wrong_text(value: &Value) -> bool {
+    let may_hold_path = |element: &&Value| {
+        matches!(
+            element,
+            Value::JsonPath(_) | Value::Array(_) | Value::Record(_) | Value::Range(_) | Value::Multirange(_)
+        )
+    };
+    let in_bounds = |range: &Range| holds_wrong_text(&range.lower) || holds_wrong_text(&range.upper);
+
+    match value {
+        Value::JsonPath(path) => has_wrong_text(path),
+        // The elements have one type, so the first one ends the search in an array of other scalars.
+        Value::Array(array) => array.values.iter().flatten().take_while(may_hold_path).any(holds_wrong_text),
+        Value::Record(row) => row.values.iter().any(holds_wrong_text),
+        Value::Range(range) => in_bounds(range),
+        Value::Multirange(ranges) => ranges.iter().any(in_bounds),
+        _ => false,
+    }
+}
+
+fn replace_paths(value: &mut Value, stand_in: fn(Vec<u8>) -> Value) {
+    let replace = |part: &mut Value| replace_paths(part, stand_in);
+    let in_bounds = |range: &mut Range| [&mut range.lower, &mut range.upper].into_iter().for_each(replace);
+
+    match value {
+        Value::JsonPath(path) => *value = stand_in(exact_text(path)),
+        Value::Array(array) => array.values.iter_mut().flatten().for_each(replace),
+        Value::Record(row) => row.values.iter_mut().for_each(replace),
+        Value::Range(range) => in_bounds(range),
+        Value::Multirange(ranges) => ranges.iter_mut().for_each(in_bounds),
+        _ => {}
+    }
+}
+
+fn has_wrong_text(path: &JsonPath) -> bool {
+    needs_parentheses(&path.expr) || items(path).any(has_operand_that_needs_parentheses)
 }
 
 fn needs_parentheses(chain: &Chain) -> bool {

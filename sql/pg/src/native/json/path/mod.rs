@@ -26,7 +26,11 @@ use rupg_func::{Call, PathVar, Session, SqlJsonItem};
 use rupg_types::{JsonPath, PathItem, PathOp, Value};
 
 pub(super) use self::parser::MAX_TOKENS;
-pub(crate) use self::{datetime::datetime_type, exact_text::exact_text, parser::parse};
+pub(crate) use self::{
+    datetime::datetime_type,
+    exact_text::{exact_text, with_exact_texts},
+    parser::parse,
+};
 use self::{
     executor::{Executor, Sink, Variables},
     item::{Item, Scalar},
