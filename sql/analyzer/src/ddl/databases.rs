@@ -171,8 +171,8 @@ pub struct LocaleOptions {
 
 impl LocaleOptions {
     /// Returns the locale of a database whose template has the locale `inherited`. Fails with 42P17 or 22023 for
-    /// options that do not go together, and as [`DatabaseLocale::check`] does.
-    pub fn applied_to(&self, inherited: DatabaseLocale) -> Result<DatabaseLocale> {
+    /// options that do not go together, and as [`DatabaseLocale::check`] does for `role`.
+    pub fn applied_to(&self, inherited: DatabaseLocale, role: &str) -> Result<DatabaseLocale> {
         let invalid = |message: &str| Error::new(SqlState::INVALID_OBJECT_DEFINITION, message);
         let provider_named = |name: &str| {
             LocaleProvider::named(name).ok_or_else(|| invalid(&format!("unrecognized locale provider: {name}")))
@@ -213,7 +213,7 @@ impl LocaleOptions {
             has_provider_cases: inherited.has_provider_cases && of_provider.is_some(),
             of_provider,
         };
-        locale.check().map(|()| locale)
+        locale.check(role).map(|()| locale)
     }
 }
 

@@ -83,6 +83,10 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<D
         None => read(&create.definition)?,
     };
 
+    if !definer.is_loading() {
+        collation::Collator::admit(&locale, &definer.analyzer.session.user.session)?;
+    }
+
     let oid = definer.id;
     let mut definition = Definition::new(definer.id);
     let rules = collation::Collation::new(oid, &locale)?;

@@ -82,7 +82,10 @@ fn database_statements_are_read() {
 
     let Some(DatabaseStatement::Create { locale, .. }) = read(create) else { panic!("{create}") };
     let inherited = DatabaseLocale { collate: "POSIX".to_owned(), ..DatabaseLocale::default() };
-    assert_eq!(locale.applied_to(inherited.clone()).unwrap(), DatabaseLocale { collate: "C".to_owned(), ..inherited });
+    assert_eq!(
+        locale.applied_to(inherited.clone(), "postgres").unwrap(),
+        DatabaseLocale { collate: "C".to_owned(), ..inherited }
+    );
 
     let expected = DatabaseStatement::Create {
         connection_limit: None,

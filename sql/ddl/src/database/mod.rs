@@ -42,7 +42,8 @@ pub async fn run(
             check_name_unused(&pending.catalog, name)?;
 
             let template = self::template(&pending.catalog, template.as_deref())?;
-            let locale = locale.applied_to(pending.catalog.database_locale(template.id))?;
+            let session_user = pending.catalog.roles().name_of(pending.catalog.searched().actor.session_user);
+            let locale = locale.applied_to(pending.catalog.database_locale(template.id), &session_user)?;
             let contents = gateway.database_catalog(template.id).await?;
             check_locale(&contents, &locale)?;
             let locale = case_rules::choose(gateway, &contents, locale).await?;

@@ -3,8 +3,9 @@
 use std::{
     cell::Cell,
     cmp::Ordering,
+    collections::BTreeMap,
     fmt,
-    sync::{PoisonError, RwLock},
+    sync::{Mutex, PoisonError, RwLock},
 };
 
 use icu_collator::{CollationKeySink, CollatorBorrowed};
@@ -17,11 +18,29 @@ use crate::interrupt;
 /// with the options that a locale is translated to, and with `push_punctuation_level`. Indexes record it.
 pub const KEY_VERSION: &str = "icu4x-2.4.1";
 
-/// The number of collators at which a process refuses to open another locale, because collators are never freed.
+/// The most locales that new collations and databases may open in a process, because collators are never freed.
 const MAX_COLLATORS: usize = 100_000;
 
 /// All collators that this process has used, indexed by their ids. Like row types, they are never freed.
 static COLLATORS: RwLock<Vec<&'static CollatorEntry>> = RwLock::new(Vec::new());
+
+/// For each role, the number of locales that its statements have opened.
+#[derive(Default)]
+struct LocaleShares(BTreeMap<String, usize>);
+
+impl LocaleShares {
+    /// Counts one more locale. A role may open only as many as it leaves room for, so one that opens all it can refuses
+    /// nobody else.
+    fn take(&mut self, role: &str) -> Result<()> {
+        let room = MAX_COLLATORS - self.0.values().sum::<usize>();
+        let opened = self.0.entry(role.to_owned()).or_default();
+        if *opened >= room {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different collations are in use"));
+        }
+        *opened += 1;
+        Ok(())
+    }
+}
 
 struct CollatorEntry {
     id: u32,
@@ -32,6 +51,12 @@ enum CollatorRules {
     Locale(CollationDefinition, Box<CollatorBorrowed<'static>>),
     /// The collators of the fields of a row.
     Fields(Vec<Option<Collator>>),
+}
+
+impl CollatorRules {
+    fn has_definition(&self, definition: &CollationDefinition) -> bool {
+        matches!(self, CollatorRules::Locale(own, _) if own == definition)
+    }
 }
 
 /// The order of texts in a locale, or of rows that have such texts as fields. Equal definitions give equal collators.
@@ -79,21 +104,34 @@ impl fmt::Debug for Collator {
 }
 
 impl Collator {
-    /// Returns the collator of a definition that is not bytewise. Fails with 22023 for an invalid locale, with
-    /// 0A000 for an unsupported option, and with 54000 if the process has too many collators.
+    /// Returns the collator of a definition that is not bytewise. Fails with 22023 for an invalid locale, and with
+    /// 0A000 for an unsupported option. No limit applies, because stored texts depend on their collation; a user's new
+    /// definition needs [`Collator::admit`] first.
     pub fn new(definition: &CollationDefinition) -> Result<Self> {
-        let has_definition =
-            |rules: &CollatorRules| matches!(rules, CollatorRules::Locale(other, _) if other == definition);
+        let has_definition = |rules: &CollatorRules| rules.has_definition(definition);
         match Self::find(has_definition) {
             Some(collator) => Ok(collator),
-            None if Self::by_id(MAX_COLLATORS as u32).is_some() => {
-                Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different collations are in use"))
-            }
             None => Ok(Self::register(
                 has_definition,
                 CollatorRules::Locale(definition.clone(), Box::new(definition.open_icu_collator()?)),
             )),
         }
+    }
+
+    /// Opens the locale of a new collation or database. Fails with 54000 beyond the share that `role`, the session's
+    /// user, has of the process's collators. An invalid definition passes, and is left to [`Collator::new`].
+    pub fn admit(definition: &CollationDefinition, role: &str) -> Result<()> {
+        static SHARES: Mutex<LocaleShares> = Mutex::new(LocaleShares(BTreeMap::new()));
+
+        let has_definition = |rules: &CollatorRules| rules.has_definition(definition);
+        if definition.is_bytewise() || Self::find(has_definition).is_some() {
+            return Ok(());
+        }
+        let Ok(collator) = definition.open_icu_collator() else { return Ok(()) };
+
+        SHARES.lock().unwrap_or_else(PoisonError::into_inner).take(role)?;
+        Self::register(has_definition, CollatorRules::Locale(definition.clone(), Box::new(collator)));
+        Ok(())
     }
 
     /// Returns the collator of a definition in its stored form; see [`Collator::stored`].
@@ -265,6 +303,13 @@ mod tests {
     fn keys_keep_their_bytes() {
         assert_eq!(KEY_VERSION, "icu4x-2.4.1");
         assert_eq!(hex("icu:deterministic:und", "abc"), "2b2d2f0107010700616263");
+    }
+
+    #[test]
+    fn a_role_that_opens_all_it_can_leaves_room_for_others() {
+        let mut shares = LocaleShares::default();
+        let open_all = |role: &str| (0..MAX_COLLATORS).take_while(|_| shares.take(role).is_ok()).count();
+        assert_eq!(["ann", "bob", "eve"].map(open_all), [50_000, 25_000, 12_500]);
     }
 
     /// The order is that of `strcoll` in the GNU C library 2.36.

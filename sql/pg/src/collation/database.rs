@@ -2,7 +2,7 @@
 
 use rupg_common::{Error, Result, SqlState};
 
-use super::{Collation, CollationDefinition, DEFAULT, LetterRules, LexemeCases, LocaleProvider};
+use super::{Collation, CollationDefinition, Collator, DEFAULT, LetterRules, LexemeCases, LocaleProvider};
 use crate::parse::parsed::not_yet;
 
 /// The locale of a database, as `pg_database` shows it.
@@ -78,8 +78,11 @@ impl DatabaseLocale {
     }
 
     /// Fails with 42809 for an unknown name of the C library, with 22023 for an invalid one of ICU, and with 0A000 for
-    /// a locale that FlareDB cannot follow.
-    pub fn check(&self) -> Result<()> {
+    /// a locale that FlareDB cannot follow. Fails like [`Collator::admit`] for `role`.
+    pub fn check(&self, role: &str) -> Result<()> {
+        let of_library = [&self.collate, &self.ctype].map(|name| CollationDefinition::new(LocaleProvider::Libc, name));
+        of_library.iter().chain(&self.of_provider).try_for_each(|definition| Collator::admit(definition, role))?;
+
         let is_turkic = |name: &String, category: &str| {
             let invalid =
                 |_| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("invalid {category} locale name: \"{name}\""));
