@@ -673,9 +673,22 @@ impl SqlError {
             .with_detail(reason)
             .with_hint("Try again; see \"flaredb ctl cluster status\" if it lasts.")
     }
+    /// Returns true for what [`pg::interrupt`] can raise in any function: a cancel, a timeout, the end of the session,
+    /// or a lack of memory. Such an error says nothing about the function's arguments.
+    pub fn is_interruption(&self) -> bool {
+        ["08", "25P04", "53", "57"].iter().any(|class| self.sqlstate.0.starts_with(class))
+    }
     /// Returns true if a retry with a new snapshot can succeed.
     pub fn is_retryable(&self) -> bool {
         self.sqlstate == SqlState::SERIALIZATION_FAILURE
+    }
+}
+
+/// Returns `None` for an error, except for an [interruption](SqlError::is_interruption), which it passes on.
+pub fn unless_invalid<T>(result: SqlResult<T>) -> SqlResult<Option<T>> {
+    match result {
+        Err(error) if error.is_interruption() => Err(error),
+        result => Ok(result.ok()),
     }
 }
 

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use catalog::{
     RelationId, TableDescriptor,
     annotation::AnnotationKind,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, unless_invalid},
     store,
     types::{ColumnType, Datum, PgType, binary, values},
 };
@@ -200,7 +200,7 @@ fn retype(datum: &Datum, from: ColumnType, to: ColumnType) -> SqlResult<Datum> {
         (PgType::Int2 | PgType::Int4, PgType::Int8) => integer().map(Value::Int8),
         _ => values::opaque_value(&binary::stored(datum, from), to.pg_type).ok(),
     };
-    value.and_then(|value| values::datum(value, to).ok()).ok_or_else(unreadable)
+    unless_invalid(values::datum(value.ok_or_else(unreadable)?, to))?.ok_or_else(unreadable)
 }
 
 /// Returns a descriptor for decoding the rows from before a rewrite: `old`, with the columns that `table` has gained.

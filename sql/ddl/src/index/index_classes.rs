@@ -4,7 +4,7 @@ use analyzer::ddl::{CreateIndex, IndexKey};
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     binding::Clause,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, unless_invalid},
     indexes,
     indexes::operator_class::KeyClass,
 };
@@ -35,9 +35,11 @@ pub(crate) fn resolve_operator_classes(
         let column_type = match key.column() {
             Some(name) => table.position(name).map(|at| table.columns[at].column_type),
             // An invalid expression is reported later, when the index is described.
-            None => (pending.bind(table, Clause::new(analyzer::Place::IndexExpression), &key.expr.text).ok())
-                .and_then(|text| Expression::described(&text, table, catalog).ok())
-                .map(|(column_type, _)| column_type),
+            None => {
+                let bound = pending.bind(table, Clause::new(analyzer::Place::IndexExpression), &key.expr.text);
+                let described = bound.and_then(|text| Expression::described(&text, table, catalog));
+                unless_invalid(described)?.map(|(column_type, _)| column_type)
+            }
         };
         let Some(type_oid) =
             column_type.map(|column_type| column_type.pg_type.oid()).filter(|type_oid| *type_oid != pg::oid::RECORD)

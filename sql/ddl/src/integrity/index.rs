@@ -10,7 +10,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use catalog::{Table, error::SqlResult, types::Datum};
+use catalog::{
+    Table,
+    error::{SqlResult, unless_invalid},
+    types::Datum,
+};
 use gateway::thread::yield_now;
 use kv::{Scan, ScanOptions, Txn};
 use proto::KeyRange;
@@ -207,7 +211,7 @@ impl IndexComparison<'_> {
                 let entries = row.and_then(|row| self.index.entries(&row, row_key, &self.evaluator));
                 let is_own = |entry: &Entry| (&entry.key, &entry.value) == (key, value);
                 // If computing the row's entries fails, do not call this entry dangling. The row's check reports that.
-                if entries.is_ok_and(|entries| !entries.iter().any(is_own)) {
+                if unless_invalid(entries)?.is_some_and(|entries| !entries.iter().any(is_own)) {
                     dangling.push(key.clone());
                 }
             }

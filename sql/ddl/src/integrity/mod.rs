@@ -17,7 +17,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, unless_invalid},
     name::quoted,
     types::{Datum, FormatSettings, values},
 };
@@ -163,9 +163,21 @@ impl<'a> TableCheck<'a> {
         }
     }
 
-    fn report_row(&mut self, kind: FaultKind, part: Option<&str>, row: &[Datum], error: Option<SqlError>) {
-        let cause = error.map(|error| format!(" Error: {}.", error.message)).unwrap_or_default();
+    /// Reports a row. Fails instead if `error` is an interruption, which is no fault of the row.
+    fn report_row(
+        &mut self,
+        kind: FaultKind,
+        part: Option<&str>,
+        row: &[Datum],
+        error: Option<SqlError>,
+    ) -> SqlResult<()> {
+        let cause = match error {
+            Some(error) if error.is_interruption() => return Err(error),
+            Some(error) => format!(" Error: {}.", error.message),
+            None => String::new(),
+        };
         self.report(kind, part, failing_row(&self.target.table, row) + &cause);
+        Ok(())
     }
 
     async fn run(&mut self) -> SqlResult<()> {
@@ -183,11 +195,11 @@ impl<'a> TableCheck<'a> {
             }
             let (keys, rows) = self.decode(batch).await?;
             for row in &rows {
-                self.check_row(row);
+                self.check_row(row)?;
             }
-            self.check_domains(&rows);
+            self.check_domains(&rows)?;
             for (index, digest) in &mut indexes {
-                self.add_expected_entries(index, digest, &keys, &rows);
+                self.add_expected_entries(index, digest, &keys, &rows)?;
             }
             self.check_foreign_keys(&rows).await?;
         }
@@ -222,7 +234,7 @@ impl<'a> TableCheck<'a> {
         Ok((keys, rows))
     }
 
-    fn check_row(&mut self, row: &[Datum]) {
+    fn check_row(&mut self, row: &[Datum]) -> SqlResult<()> {
         let target = self.target;
         let table = &self.target.table;
         let evaluator = self.evaluator;
@@ -236,11 +248,12 @@ impl<'a> TableCheck<'a> {
                 Violation::Check(name) => (FaultKind::Check, Some(name)),
                 Violation::Partition => (FaultKind::Partition, None),
             };
-            self.report_row(kind, part, row, error);
+            self.report_row(kind, part, row, error)?;
         }
+        Ok(())
     }
 
-    fn check_domains(&mut self, rows: &[Vec<Datum>]) {
+    fn check_domains(&mut self, rows: &[Vec<Datum>]) -> SqlResult<()> {
         let target = self.target;
         let catalog = self.catalog;
         let session_snapshot = values::session_snapshot(self.settings, self.settings.now_us);
@@ -257,11 +270,12 @@ impl<'a> TableCheck<'a> {
                     // Skip the column if its domain constraint reads tables, because such a constraint cannot be
                     // evaluated here.
                     Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => break,
-                    Err(error) => self.report_row(FaultKind::Domain, Some(&column.name), row, Some(error)),
+                    Err(error) => self.report_row(FaultKind::Domain, Some(&column.name), row, Some(error))?,
                     Ok(()) => {}
                 }
             }
         }
+        Ok(())
     }
 
     fn comparison<'i>(&self, index: &'i IndexCodec) -> IndexComparison<'i>
@@ -278,13 +292,16 @@ impl<'a> TableCheck<'a> {
         digest: &mut IndexDigest,
         keys: &[Bytes],
         rows: &[Vec<Datum>],
-    ) {
+    ) -> SqlResult<()> {
         for (key, row) in keys.iter().zip(rows) {
             match self.comparison(index).entries_of(key, row) {
                 Ok(entries) => entries.iter().for_each(|expected| digest.add_expected(&expected.entry)),
-                Err(error) => self.report_row(FaultKind::MissingEntry, Some(&index.descriptor.name), row, Some(error)),
+                Err(error) => {
+                    self.report_row(FaultKind::MissingEntry, Some(&index.descriptor.name), row, Some(error))?
+                }
             }
         }
+        Ok(())
     }
 
     /// Reports the rows whose entries an index lacks. It skips corrupt rows, which the first scan has reported.
@@ -302,11 +319,14 @@ impl<'a> TableCheck<'a> {
                 }
             }
 
-            let expected = rows.iter().flat_map(|(key, row)| comparison.entries_of(key, row).unwrap_or_default());
-            let suspects = Vec::from_iter(expected.filter(|expected| digest.may_differ(&expected.entry.key)));
+            let mut suspects = Vec::new();
+            for (key, row) in &rows {
+                let expected = unless_invalid(comparison.entries_of(key, row))?.unwrap_or_default();
+                suspects.extend(expected.into_iter().filter(|expected| digest.may_differ(&expected.entry.key)));
+            }
             for (ExpectedEntry { row, .. }, is_duplicate) in comparison.missing(suspects).await? {
                 let kind = if is_duplicate { FaultKind::Unique } else { FaultKind::MissingEntry };
-                self.report_row(kind, Some(&index.descriptor.name), row, None);
+                self.report_row(kind, Some(&index.descriptor.name), row, None)?;
             }
         }
         Ok(())

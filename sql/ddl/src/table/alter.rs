@@ -18,7 +18,7 @@ use catalog::{
     binding::Clause,
     dependency,
     descriptor::MAX_COLUMNS,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, unless_invalid},
     name::quoted,
     role::protection::Protection,
     store,
@@ -569,7 +569,8 @@ fn compile_conversion(
         let text = default::without_implicit_cast(&pending.catalog, table, text)?;
         let bound =
             pending.catalog.bind(new, (new.columns[at].assignment(), &text), &pg::SessionSnapshot::without_path());
-        new.columns[at].default = Some(bound.map_err(|_| cannot_cast_error("default for column", column, to))?);
+        new.columns[at].default =
+            Some(unless_invalid(bound)?.ok_or_else(|| cannot_cast_error("default for column", column, to))?);
     }
     Ok((text, converted))
 }

@@ -221,11 +221,12 @@ impl CachedQuery {
         Ok(Arc::new(custom))
     }
 
-    /// Makes the generic plan. Caches it unless it is private to a session, the settings have changed meanwhile, or there
-    /// is no memory to keep it.
+    /// Makes the generic plan. Caches it unless it is private to a session, the settings have changed meanwhile, there
+    /// is no memory to keep it, or an interrupt may have cost the planner an estimate or an alternative.
     fn make_generic_plan(&self, settings: &PlanSettings, maker: &mut dyn PlanMaker) -> SqlResult<Arc<CachedPlan>> {
         let allocated = Allocated::from_now();
-        let plan = maker.make_plan(None)?;
+        let (plan, was_interrupted) = pg::interrupt::watched(|| maker.make_plan(None));
+        let plan = plan?;
         let bytes = allocated.bytes();
 
         let mut history = self.plan_history.lock();
@@ -240,7 +241,7 @@ impl CachedQuery {
         // A private plan has a constant that a user's function computed, possibly from one session's state.
         if plan.is_private && is_shared {
             history.lacks_generic_plan = true;
-        } else if may_keep && history.settings == *settings {
+        } else if may_keep && !was_interrupted && history.settings == *settings {
             history.generic_plan = Some(Arc::clone(&plan));
             // A plan that reads only by unique keys suits all parameters, and so needs no votes.
             history.generic_plan_preference_score =

@@ -65,11 +65,14 @@ fn promoted_micros(value: &Value, promoted_type: u32, runtime: &Runtime<'_>) -> 
     Ok(local + i128::from(seconds_west) * i128::from(USECS_PER_SEC))
 }
 
-/// Compares two non-NULL values in the default sort order of their type.
+/// Compares two non-NULL values in the default sort order of their type. No interrupt fails it: the search for a row's
+/// partition cannot pass on an error.
 pub(crate) fn compare_default(type_oid: u32, left: &Value, right: &Value) -> Result<Ordering> {
     match fast_path::compare(left, right).filter(|_| fast_path::is_comparable(type_oid)) {
         Some(order) => Ok(order),
-        None => Ok(super::stored_sort_key(type_oid, left)?.cmp(&super::stored_sort_key(type_oid, right)?)),
+        None => crate::interrupt::shielded(|| {
+            Ok(super::stored_sort_key(type_oid, left)?.cmp(&super::stored_sort_key(type_oid, right)?))
+        }),
     }
 }
 
@@ -232,5 +235,18 @@ impl SortOrder {
         self.encode(left, runtime, &mut first)?;
         self.encode(right, runtime, &mut second)?;
         Ok(first.cmp(&second))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_interrupt_fails_the_comparison_with_a_bound() {
+        let [low, high] = ["a", "b"].map(|letter| Value::Text(format!("\"{}\"", letter.repeat(1 << 19))));
+        let cancel = |_| Err(rupg_common::Error::internal("interrupted"));
+        let order = crate::interrupt::checked(cancel, || compare_default(oid::JSONB, &low, &high));
+        assert_eq!(order.unwrap(), Ordering::Less);
     }
 }

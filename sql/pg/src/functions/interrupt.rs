@@ -27,6 +27,7 @@ thread_local! {
     /// Takes the place of [`STATEMENT_CHECK`] inside of [`checked`].
     static CHECK: RefCell<Option<InterruptCheck>> = const { RefCell::new(None) };
     static UNCHECKED_STEPS: Cell<usize> = const { Cell::new(0) };
+    static FAILED_CHECKS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Installs the check of the running statement. Only the first call has an effect. Without one, nothing is interrupted.
@@ -56,6 +57,14 @@ pub fn checked<T>(check: impl FnMut(usize) -> Result<()> + 'static, compute: imp
 pub fn shielded<T>(compute: impl FnOnce() -> T) -> T {
     let _outer = RestoreCheckGuard(CHECK.replace(Some(Box::new(|_| Ok(())))));
     compute()
+}
+
+/// Runs `compute`, and also returns whether a check has failed in it. Code that does without a value after any error,
+/// as an estimate does, has then given a result that no cache should keep.
+pub fn watched<T>(compute: impl FnOnce() -> T) -> (T, bool) {
+    let failed_before = FAILED_CHECKS.get();
+    let result = compute();
+    (result, FAILED_CHECKS.get() != failed_before)
 }
 
 /// Counts `steps` turns of a loop. Fails with 57014 if the statement has been cancelled, and with 53200 if it has grown
@@ -90,6 +99,7 @@ pub(crate) fn check_allocation(bytes: usize) -> Result<()> {
     let local = CHECK.with_borrow_mut(|check| check.as_mut().map(|check| check(bytes)));
     let outcome = local.unwrap_or_else(|| STATEMENT_CHECK.get().map_or(Ok(()), |check| check(bytes)));
 
+    FAILED_CHECKS.set(FAILED_CHECKS.get() + u64::from(outcome.is_err()));
     UNCHECKED_STEPS.set(if outcome.is_ok() { 0 } else { STEPS_PER_CHECK });
     outcome
 }

@@ -116,6 +116,21 @@ fn analyze(
     Ok((catalog, exprs.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?))
 }
 
+/// Returns a check for [`pg::interrupt::checked`] that ends a computation once it is no longer short and small.
+fn folding_allowance() -> impl FnMut(usize) -> pg::Result<()> {
+    const MAX_CHECKS: usize = 16;
+    const MAX_BYTES: usize = 1 << 20;
+
+    let mut checks = 0;
+    move |bytes| {
+        checks += 1;
+        if checks > MAX_CHECKS || bytes > MAX_BYTES {
+            return Err(pg::Error::new(pg::SqlState::QUERY_CANCELED, "a constant takes too long to compute"));
+        }
+        Ok(())
+    }
+}
+
 fn assignment(column: &ColumnDescriptor) -> Clause<'_> {
     Clause { column: &column.name, ..Clause::of_kind(column.assignment()) }
 }
@@ -323,8 +338,15 @@ impl Expression {
     ) -> Expr {
         let expr = self.scalar.expr();
         let session_snapshot = SessionSnapshot { schemas: self.body_path.clone(), ..SessionSnapshot::default() };
-        fold(expr.clone(), None, &Runtime::new(&session_snapshot, &self.catalog, &NoHost))
-            .unwrap_or_else(|_| expr.clone())
+        let attempt = || fold(expr.clone(), None, &Runtime::new(&session_snapshot, &self.catalog, &NoHost));
+
+        // Other statements get the result from a cache, and an index matches no query without it. So after an
+        // interrupt, constants of a usual cost are still folded.
+        let folded = match pg::interrupt::watched(attempt) {
+            (Err(_), true) => pg::interrupt::checked(folding_allowance(), attempt),
+            (folded, _) => folded,
+        };
+        folded.unwrap_or_else(|_| expr.clone())
     }
 
     /// Returns a catalog with the types, functions and relations that the expression refers to.

@@ -10,7 +10,7 @@ use catalog::{
     Table, TableDescriptor,
     annotation::AnnotationKind,
     descriptor::record,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, unless_invalid},
     indexes::{self, Index},
     name::quoted,
     store::{self, COLUMN_STATISTICS, statistics_key},
@@ -159,7 +159,7 @@ pub(super) fn compute_column_stats(
     summary: Option<&Summary>,
     names: &[String],
     default_target: u32,
-) -> Vec<ColumnRecord> {
+) -> SqlResult<Vec<ColumnRecord>> {
     let mut records = Vec::new();
     for (at, column) in table.visible().filter(|(_, column)| names.is_empty() || names.contains(&column.name)) {
         let target = column_target(table, column).unwrap_or(default_target);
@@ -185,7 +185,7 @@ pub(super) fn compute_column_stats(
 
         let record =
             sampled.and_then(|sampled| ColumnRecord::new(&sampled, order, sample.total as f64, column_summary, target));
-        if let Ok(mut record) = record {
+        if let Some(mut record) = unless_invalid(record)? {
             if column_summary.is_none() {
                 let null_count = sample.rows.iter().filter(|row| row[at].is_null()).count();
                 record.distribution.null_share = null_count as f64 / sample.rows.len() as f64;
@@ -194,7 +194,7 @@ pub(super) fn compute_column_stats(
             records.push(record.with_type_versions(table));
         }
     }
-    records
+    Ok(records)
 }
 
 /// What an analysis computes for one index.
@@ -261,7 +261,7 @@ impl IndexAnalysis {
             let order = (key.gives().pg_type.oid(), key.collator());
             if *target > 0
                 && !computed.is_empty()
-                && let Ok(record) = ColumnRecord::new(computed, order, rows, None, *target)
+                && let Some(record) = unless_invalid(ColumnRecord::new(computed, order, rows, None, *target))?
             {
                 records.push(ColumnRecord { index: self.oid, number: *number, ..record }.with_type_versions(table));
             }

@@ -499,7 +499,7 @@ impl Statistics {
         let members =
             Vec::from_iter(summaries.iter().map(|(member, stored)| (*member, &stored.summary, &stored.sample)));
         let Some(sample) = RowSample::of_stored(table, &members)? else { return Ok(()) };
-        let columns = column::compute_column_stats(table, &sample, None, &options.columns, options.target);
+        let columns = column::compute_column_stats(table, &sample, None, &options.columns, options.target)?;
 
         let txn = self.client.begin().await?;
         column::write_records(&txn, table, columns).await?;
@@ -632,7 +632,7 @@ impl Statistics {
                 Some(&summary),
                 &options.columns,
                 options.target,
-            ));
+            )?);
         }
 
         let txn = self.client.begin().await?;

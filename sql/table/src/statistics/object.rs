@@ -74,8 +74,8 @@ pub(super) fn average_width(values: &[Value], type_oid: u32) -> u32 {
     if let Some(fixed) = pg::catalog::type_of(type_oid).and_then(|row| u32::try_from(row.layout.length).ok()) {
         return fixed;
     }
-    let sizes =
-        values.iter().filter(|value| !value.is_null()).filter_map(|value| pg::stored::encode(type_oid, value).ok());
+    let encode = |value| pg::interrupt::shielded(|| pg::stored::encode(type_oid, value)).ok();
+    let sizes = values.iter().filter(|value| !value.is_null()).filter_map(encode);
     let (count, bytes) =
         sizes.fold((0, 0), |(count, bytes), sent| (count + 1_usize, bytes + sent.len() + HEADER_BYTES));
     (bytes / count.max(1)) as u32

@@ -66,8 +66,11 @@ impl SampleColumn {
         }
         drop(cache);
 
-        let column = self.values.iter().map(evaluator(&expr)).collect::<Option<_>>().map(SampleColumn::new);
-        self.derived.lock().push((expr, column.clone()));
+        let compute = || self.values.iter().map(evaluator(&expr)).collect::<Option<_>>().map(SampleColumn::new);
+        let (column, was_interrupted) = pg::interrupt::watched(compute);
+        if !was_interrupted {
+            self.derived.lock().push((expr, column.clone()));
+        }
         column
     }
 }
@@ -77,6 +80,17 @@ mod tests {
     use pg::Value;
 
     use super::SampleColumn;
+
+    #[test]
+    fn an_interrupted_expression_is_computed_again() {
+        let column = SampleColumn::new(vec![Value::Int4(7)]);
+        let copy = |value: &Value| pg::interrupt::allocate(1 << 20).ok().map(|()| value.clone());
+        let derive = || column.derive(pg::tree::Expr::null(pg::oid::INT4), |_| copy);
+
+        let interrupted = pg::interrupt::checked(|_| Err(pg::Error::internal("interrupted")), || Ok(derive()));
+        assert!(interrupted.unwrap().is_none());
+        assert!(derive().is_some());
+    }
 
     #[test]
     fn a_split_leaves_out_nulls() {
