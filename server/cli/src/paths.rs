@@ -57,9 +57,9 @@ fn check_new_name(name: &str) -> anyhow::Result<()> {
     ensure!(!name.contains('\\'), "folders are separated by /, and not by a backslash");
     ensure!(!name.starts_with(['"', '\'', '“', '‘', '„']), "its quotes would become a part of the name");
 
-    // Formatting escapes what cannot be seen, such as a tab or a blank without width.
-    let is_invisible = |letter: char| !matches!(letter, '"' | '\'') && format!("a{letter}").escape_debug().count() > 2;
-    if let Some(letter) = name.chars().find(|letter| is_invisible(*letter)) {
+    // Controls, unassigned characters, blanks but the usual one, and those without width.
+    let invisible = regex::Regex::new(r"[\p{Other}\p{Separator}--[ ]]")?;
+    if let Some(letter) = invisible.find(name).and_then(|found| found.as_str().chars().next()) {
         bail!("it has the invisible character U+{:04X}", u32::from(letter));
     }
     Ok(())
