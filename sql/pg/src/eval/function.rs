@@ -8,7 +8,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Record, Value};
 
 use super::{
-    LARGE_VALUE_BYTES, Operand, RowEnvironment, Scalar, container,
+    Operand, RowEnvironment, Scalar, container,
     fast_path::{self, FastPath},
 };
 use crate::{
@@ -278,11 +278,7 @@ impl Function {
             {
                 value
             }
-            Implementation::Kernel(kernel) => {
-                let value = kernel(&self.call_info(runtime), arguments)?;
-                check_memory_for_copies(&value, runtime)?;
-                Ok(value)
-            }
+            Implementation::Kernel(kernel) => kernel(&self.call_info(runtime), arguments),
             Implementation::Comparison(kernel) => {
                 let call = self.call_info(runtime);
                 let mut arguments = arguments.to_vec();
@@ -408,20 +404,6 @@ impl Function {
         self.activate(session);
         Call { session, args: &self.argument_types, ret: self.result, variadic: self.is_variadic, want: None }
     }
-}
-
-/// If a function's result `value` is large, checks that there is memory for a few copies of it, and fails with 53200
-/// otherwise. This stops a loop that keeps doubling a value before it exhausts memory.
-#[inline]
-fn check_memory_for_copies(value: &Value, runtime: &Runtime<'_>) -> Result<()> {
-    /// How many times a value's size to allow for. For example, `x || x` copies `x` twice and builds a result of twice
-    /// its size.
-    const COPIES: usize = 4;
-    let bytes = match value {
-        Value::Text(_) | Value::Bytea(_) | Value::Array(_) => super::value_bytes(value),
-        _ => 0,
-    };
-    if bytes < LARGE_VALUE_BYTES { Ok(()) } else { runtime.host().reserve(bytes * COPIES) }
 }
 
 /// Returns the implementation of a built-in function that is defined in SQL rather than in native code.
