@@ -198,18 +198,12 @@ fn wide_rows(count: u32) -> String {
 
 #[tokio::test]
 async fn a_running_statement_stops_at_the_size_limit() {
-    let cluster = Cluster::start_ready(1).await;
-    let node = &cluster.nodes()[0];
-    let admin = create_tenant(node, &[]).await;
-    let tenant = connect_tenant(node, "").await.unwrap();
     let fill = "CREATE FUNCTION fill() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
         FOR i IN 1..100 LOOP
             INSERT INTO added SELECT repeat(md5(n::text), 125) FROM generate_series(1, 100) n;
         END LOOP; END $$";
-    rows(&tenant, fill).await;
     let trigger = "CREATE FUNCTION fill_on_delete() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
         PERFORM fill(); RETURN NULL; END $$";
-    rows(&tenant, trigger).await;
 
     // Each case writes at least 28 MB. No measurement sees the table `added`, which is never committed.
     let many_rows = wide_rows(40_000);
@@ -225,12 +219,14 @@ async fn a_running_statement_stops_at_the_size_limit() {
          CREATE TRIGGER fill AFTER DELETE ON t EXECUTE FUNCTION fill_on_delete(); DELETE FROM t"
             .to_owned(),
     ];
-    for (megabytes, sql) in (4..).zip(cases) {
-        // The table that the last case has dropped still counts, with nearly 1 MB.
-        rows(&admin, &format!("ALTER DATABASE shop SET flaredb.max_database_size = '{megabytes}MB'")).await;
-        rows(&tenant, "CREATE TABLE t (n int, body text)").await;
-        let insert = "INSERT INTO t SELECT generate_series(1, 12000)";
-        wait::until("there is room", LIMIT, || async { Ok(tenant.batch_execute(insert).await?) }).await;
+    for sql in cases {
+        // What a case leaves behind would count for the next one.
+        let cluster = Cluster::start_ready(1).await;
+        let node = &cluster.nodes()[0];
+        let _admin = create_tenant(node, &["flaredb.max_database_size = '4MB'"]).await;
+        let tenant = connect_tenant(node, "").await.unwrap();
+        rows(&tenant, &format!("{fill}; {trigger}; CREATE TABLE t (n int, body text)")).await;
+        rows(&tenant, "INSERT INTO t SELECT generate_series(1, 12000)").await;
 
         assert_eq!(refusal(&tenant, &sql).await, "53100", "{sql}");
         assert_eq!(
@@ -238,8 +234,6 @@ async fn a_running_statement_stops_at_the_size_limit() {
             "12000|0|",
             "{sql}"
         );
-        rows(&tenant, "DELETE FROM t").await;
-        rows(&tenant, "DROP TABLE t").await;
     }
 }
 

@@ -117,6 +117,8 @@ async fn a_replica_that_differs_answers_no_read_and_without_a_majority_none_does
     wait_for_differences(&cluster, &region, 2).await;
     assert_eq!(refusal(&client, COUNT).await, "XX001");
 
+    // PD does not know which replicas differ, and would hand the leadership back to one.
+    cluster.nodes()[0].ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
     let trust = ["region", "verify", &region, "--trust", &store_of(&cluster, 0)];
     cluster.nodes()[0].ctl(&trust).expect_err("they still differ");
     wait::until("the trusted replica answers", LIMIT, || async { Ok(client.simple_query(COUNT).await?) }).await;

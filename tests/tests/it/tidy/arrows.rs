@@ -174,7 +174,7 @@ const WALLS: &[(&str, &[&str], &str)] = &[
     ("pgwire", &["platform", "sql_port"], "only sql_port knows the PostgreSQL wire, and platform its channel binding"),
     (
         "tonic",
-        &["platform", "tools", "backup", "web-console", "flight", "server", "tests"],
+        &["platform", "tools", "backup", "web-console", "sql_port", "flight", "server", "tests"],
         "only the crates under server/ have sockets, and tests are clients",
     ),
     ("axum", &["console_api", "server", "cli"], "only the HTTP port and the demo's console serve HTTP"),

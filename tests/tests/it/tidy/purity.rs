@@ -148,8 +148,16 @@ const IMPURE: &[&str] = &[
 const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
     (
         "Instant::now",
-        // The columnar engine never runs in the simulator, and the sizes of its slices change no result.
-        &["server/", "kv/src/local/", "tests/src/", "tests/tests/", "bench/", "sql/columnar/src/probe_slicer.rs"],
+        // The columnar engine never runs in the simulator, and its slices and turns change no result.
+        &[
+            "server/",
+            "kv/src/local/",
+            "tests/src/",
+            "tests/tests/",
+            "bench/",
+            "sql/columnar/src/probe_slicer.rs",
+            "sql/columnar/src/poll_queue.rs",
+        ],
         "take the time from kv::Clock or the event",
     ),
     ("SystemTime::now", &["server/", "tests/tests/", "bench/"], "take the time from kv::Clock"),
