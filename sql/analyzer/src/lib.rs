@@ -20,6 +20,7 @@ pub mod define;
 pub mod deparse;
 mod expr;
 mod lookups;
+mod narrow;
 mod place;
 mod query;
 pub mod references;

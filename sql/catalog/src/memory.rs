@@ -15,7 +15,7 @@ use std::sync::{
 use bytes::Bytes;
 use pg::ObjectKind;
 
-use crate::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, error::SqlResult};
+use crate::{ObjectDescriptor, TableDescriptor, error::SqlResult};
 
 /// A descriptor without its texts: its entries in the snapshot's maps, its owner, and the rows derived from it.
 const OBJECT_BYTES: usize = 1_500;
@@ -119,21 +119,10 @@ impl Drop for CountedVersion {
     }
 }
 
-impl CatalogSnapshot {
-    /// Returns the estimated memory of this snapshot's descriptors, in bytes.
-    pub fn memory_bytes(&self) -> usize {
-        self.definitions.bytes
-    }
-
-    /// Like [`Self::memory_bytes`], with all other versions of the database's descriptors that are in memory.
-    pub fn memory_bytes_of_all_versions(&self) -> usize {
-        self.definitions.versions.bytes()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::CatalogSnapshot;
 
     fn comment(id: u32, bytes: usize) -> Arc<ObjectDescriptor> {
         let note = ObjectDescriptor::with_properties(id, ObjectKind::Note, String::new(), None);

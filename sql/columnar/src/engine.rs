@@ -21,7 +21,7 @@ use crate::{
     export,
     failure::from_datafusion,
     optimizer::OptimizedPlan,
-    poll_queue::PollQueue,
+    poll_queue::Threads,
     run::PlanRun,
     step::StepRunner,
 };
@@ -43,19 +43,6 @@ pub struct Engine {
     workers: Arc<Workers>,
     foreground: Threads,
     background: Option<Threads>,
-}
-
-/// A runtime on which queries run, and the queue of the long ones.
-#[derive(Clone, Debug)]
-pub(crate) struct Threads {
-    pub runtime: Handle,
-    pub queue: Arc<PollQueue>,
-}
-
-impl Threads {
-    fn new(runtime: Handle) -> Self {
-        Threads { queue: PollQueue::new(runtime.metrics().num_workers()), runtime }
-    }
 }
 
 impl Engine {

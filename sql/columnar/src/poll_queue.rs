@@ -20,7 +20,7 @@ use std::{
 
 use futures::{FutureExt, channel::oneshot, future::BoxFuture};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::{runtime::Handle, time::Instant};
 
 /// A query is long once its tasks have been polled for this long.
 const LONG_AFTER: Duration = Duration::from_millis(20);
@@ -31,6 +31,19 @@ const RESERVE_FOR: Duration = Duration::from_millis(50);
 
 tokio::task_local! {
     static CURRENT: Arc<QueryShare>;
+}
+
+/// A runtime on which queries run, and the queue of the long ones.
+#[derive(Clone, Debug)]
+pub(crate) struct Threads {
+    pub runtime: Handle,
+    pub queue: Arc<PollQueue>,
+}
+
+impl Threads {
+    pub(crate) fn new(runtime: Handle) -> Self {
+        Threads { queue: PollQueue::new(runtime.metrics().num_workers()), runtime }
+    }
 }
 
 /// The tasks of long queries on one runtime that wait for a turn.

@@ -28,13 +28,12 @@ use tokio::runtime::Handle;
 
 use crate::{
     distributed::{self, Coordinator, Workers},
-    engine::Threads,
     estimate,
     export::ParquetExport,
     memory_pool::task_context,
     optimizer::{self, join_mode},
     physical,
-    poll_queue::QueryShare,
+    poll_queue::{QueryShare, Threads},
     query_lease::QueryLease,
     state::{STATES, TARGET_PARTITIONS},
     subplan::Step,

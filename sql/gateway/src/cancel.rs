@@ -6,7 +6,6 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicI32, Ordering},
     },
-    task::Poll,
     time::Duration,
 };
 
@@ -21,7 +20,7 @@ use proto::wire::AdmissionWait;
 use table::memory::{Account, ThreadUsage};
 use tokio::sync::Notify;
 
-use crate::{config::GatewayConfig, thread};
+use crate::config::GatewayConfig;
 
 /// Polling interval of a statement that waits for memory.
 const MEMORY_POLL: Duration = Duration::from_millis(20);
@@ -68,7 +67,7 @@ impl StatementGuard {
         }
     }
 
-    fn run_after_memory_wait<T, F>(
+    pub(crate) fn run_after_memory_wait<T, F>(
         &self,
         mut wait: Option<MemoryWait>,
         work: F,
@@ -110,58 +109,8 @@ impl StatementGuard {
         }
     }
 
-    /// Blocks the session's thread until `work` completes. Fails if the statement is interrupted, as
-    /// [`StatementGuard::run`] does.
-    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> SqlResult<T> {
-        let mut work = pin!(work);
-        // Set up the timeout lazily: most reads from a leader on this node complete at once and need no timer.
-        let mut interrupted = pin!(async { self.run_after_memory_wait(None, std::future::pending()).await });
-        thread::block_on(std::future::poll_fn(|context| {
-            self.cancel.check()?;
-            match work.as_mut().poll(context) {
-                Poll::Ready(output) => Poll::Ready(Ok(output)),
-                Poll::Pending => interrupted.as_mut().poll(context),
-            }
-        }))?
-    }
-
-    /// Fails with 57014 after a cancel or at the timeout, and with 57P01 on termination. Never blocks.
-    pub(crate) fn check_interrupts(&self) -> SqlResult<()> {
-        self.cancel.check()?;
-        if thread::is_abandoned() {
-            return Err(SqlError::terminated());
-        }
-        if self.deadline.is_some_and(|deadline| self.clock.now() >= deadline) {
-            return Err(statement_timeout_error());
-        }
-        Ok(())
-    }
-
-    /// Fails if the statement is interrupted, like [`StatementGuard::run`]. Called by synchronous code that is about to
-    /// allocate `more` bytes. Under load it blocks until admission control grants CPU time or memory.
-    pub fn check(&self, more: usize) -> SqlResult<()> {
-        self.check_interrupts()?;
-
-        if thread::is_slice_over() {
-            let _wait = self.cancel.report_wait(AdmissionWait::Cpu);
-            self.block_on(thread::next_slice())?;
-        }
-
-        let account = self.cancel.memory();
-        let predicted_bytes = account.add_thread();
-        table::memory::announce(more);
-        let more = more.saturating_add(predicted_bytes);
-        if account.is_due(more) { self.run_blocking(self.await_memory(more)) } else { Ok(()) }
-    }
-
-    /// Blocks the session's thread until `wait` completes. Only a cancel request or the timeout ends it early.
-    #[cold]
-    fn run_blocking(&self, wait: MemoryWait) -> SqlResult<()> {
-        thread::block_on(self.run_after_memory_wait(Some(wait), std::future::ready(Ok(()))))?
-    }
-
     /// Waits until the statement's request for `more` additional bytes of memory is granted.
-    fn await_memory(&self, more: usize) -> MemoryWait {
+    pub(crate) fn await_memory(&self, more: usize) -> MemoryWait {
         let StatementGuard { cancel, clock, .. } = self.clone();
         Box::pin(async move {
             let _wait = cancel.report_wait(AdmissionWait::Memory);
@@ -173,7 +122,7 @@ impl StatementGuard {
     }
 }
 
-type MemoryWait = futures::future::BoxFuture<'static, SqlResult<()>>;
+pub(crate) type MemoryWait = futures::future::BoxFuture<'static, SqlResult<()>>;
 
 /// Shows a wait in `pg_stat_activity` until it is dropped.
 pub(crate) struct WaitEventGuard<'a>(&'a AtomicI32);

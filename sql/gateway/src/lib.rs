@@ -37,7 +37,6 @@ pub mod past;
 pub mod placement;
 pub mod prepared;
 pub mod resources;
-pub mod running;
 mod seen_catalogs;
 pub mod sequence;
 pub mod split;
@@ -98,6 +97,7 @@ use self::{
     sequence::{Pools, Sequences},
     statement_statistics::Statements,
 };
+pub use thread::running;
 
 /// The age of the catalog lease from which a node counts as cut off. It is long enough for PD's election.
 const CUT_OFF_AFTER: Duration = Duration::from_millis(4500);

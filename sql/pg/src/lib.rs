@@ -17,17 +17,15 @@
 //!   eval  aggregate  window    compiled expressions and calls
 //!   values                     text and binary forms, index keys
 //!   runtime  tree              the session as the kernels see it; the analysed tree with its properties
-//!   functions                  FlareDB's replacements for built-in functions, and the Host
-//!   native                     the native body of each function, and what a call may cost
-//!   compat  extensions         workarounds for rupg; CREATE EXTENSION
-//!   kernel  statement          what the kernels need to know about users' objects; analysed statements
+//!   functions                  the bodies of all functions and types, built in or of extensions, and the Host
+//!   statement                  analysed statements
 //!   catalog                    the catalog's rows and look-ups
 //!   collation                  locales, and the keys that order texts in them
 //!   parse                      the grammar
 //!   node  relations  oids      the nodes of the tree; the list of system relations; object ids
 //!   redaction                  the mark of an error that shows row values
-//!   jsonb_index                the positions of the members in a jsonb text
 //!   encoding  hash             the character encodings of clients; the hash function of in-memory indexes
+//!   text_buffer  interrupt     texts that check their growth; the checks for a cancel and for memory
 //! ```
 //!
 //! A thread that runs a statement needs a large [`stack`]: analysis and evaluation recurse on the statement's nesting.
@@ -38,18 +36,13 @@ pub mod aggregate;
 pub mod binding;
 pub mod catalog;
 pub mod collation;
-mod compat;
-
 mod encoding;
 pub mod eval;
-pub mod extensions;
 pub mod fold;
 mod functions;
 pub mod hash;
-mod jsonb_index;
-pub mod kernel;
+pub mod interrupt;
 mod lower;
-mod native;
 mod node;
 pub mod oids;
 pub mod parse;
@@ -60,6 +53,7 @@ pub mod relations;
 mod runtime;
 pub mod stack;
 pub mod statement;
+mod text_buffer;
 pub mod tree;
 pub mod trigger_functions;
 mod values;
@@ -72,7 +66,6 @@ pub use catalog::{
     session_snapshot::{SessionSnapshot, User},
     types,
 };
-pub use compat::pg19;
 pub use encoding::Encoding;
 
 pub use functions::current_of::NAME as CURRENT_OF;
@@ -83,9 +76,11 @@ pub use functions::{
     call_scope::CallScope,
     check_table,
     collations::{ExprCollation, collator_of_type, split_routine_collation, uncollated_operand, written_arguments},
-    column_definitions, domains, host,
+    column_definitions,
+    compat::pg19,
+    domains, extensions, host,
     host::{Host, LISTENING_CHANNEL, NoHost},
-    interrupt, operators, overrides, partition_tree, row_locator,
+    kernel, operators, overrides, partition_tree, row_locator,
 };
 
 pub use functions::call_scope::{COPY_ROWS, TransitionRows};

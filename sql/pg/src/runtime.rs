@@ -17,10 +17,10 @@ use crate::{
     catalog::{self, Catalog, MemoryCatalog, authority::Authority, session_snapshot::VERSION},
     functions::{
         call_scope::{CallScope, TransitionRows},
+        jsonb_index::Operand,
         overrides::{self, CallEnvironment},
         trigger_call::TriggerCall,
     },
-    jsonb_index::Operand,
     kernel::{self, kernel_catalog::KernelContext, types::RetainTypesGuard},
     parse::{parsed::not_yet, settings},
     statement::Rows,
@@ -301,7 +301,7 @@ impl<'a> Runtime<'a> {
     pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
         let mut text = Vec::new();
         kernel::output(oid, value, self, &mut text)?;
-        kernel::text_buffer::finish(text)
+        crate::text_buffer::finish(text)
     }
 
     /// Returns a copy of the session snapshot [`Runtime::session_snapshot`] with the current values of the settings
@@ -377,7 +377,7 @@ impl<'a> Runtime<'a> {
 
     /// Returns the text of a value as the content of an XML element.
     pub fn xml_content(&self, oid: u32, value: &Value) -> Result<String> {
-        crate::eval::xml::xml_text(oid, value, true, self)
+        crate::functions::native::xml::xml_text(oid, value, true, self)
     }
 
     /// Calls a function that an extension implements natively. Returns `None` for any other function.

@@ -4,7 +4,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Value, oid};
 
 pub use crate::functions::trigger_call::{SystemColumns, TriggerCall};
-use crate::{Runtime, compat::kernels::call_builtin, interrupt, parse::parsed::not_yet};
+use crate::{Runtime, functions::compat::kernels::call_builtin, interrupt, parse::parsed::not_yet};
 
 /// The `pg_proc.oid` of built-in trigger functions, and of functions that they call.
 const SUPPRESS_REDUNDANT_UPDATES: u32 = 1291;

@@ -163,7 +163,7 @@ impl<'a> Deparser<'a> {
     pub fn expression(&self, expr: &Expr, rows: Rows<'_>) -> Result<String> {
         if let Rows::Table(oid) = rows
             && let Some((old, new)) = self.old.relation(oid).zip(self.catalog.relation(oid))
-            && let Some((narrowed, names)) = crate::table::narrow::over_read_columns(expr, &old, &new)
+            && let Some((narrowed, names)) = crate::narrow::over_read_columns(expr, &old, &new)
         {
             return self.expression(&narrowed, Rows::Columns(&names));
         }

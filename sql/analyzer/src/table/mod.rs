@@ -1,6 +1,5 @@
 //! The expressions in a table's definition: defaults, generated columns, checks, index keys, and partitioning.
 
-pub(crate) mod narrow;
 mod partition_bound;
 mod partition_constraint;
 mod partition_key;
@@ -111,7 +110,7 @@ impl Analyzer<'_> {
         column: Option<AssignedColumn<'_>>,
     ) -> Result<Expr> {
         let generated = column.filter(|_| place == Place::GeneratedColumn).map(|column| column.name);
-        if let Some(narrow) = narrow::NarrowTable::new(table, node, generated)
+        if let Some(narrow) = crate::narrow::NarrowTable::new(table, node, generated)
             && let Ok(expr) = self.expression_over(&narrow.table, node, place, column)
         {
             return Ok(narrow.widen(expr));

@@ -88,3 +88,15 @@ impl DefinitionCache {
         slot.ok_or_else(|| SqlError::internal(format!("object {id} is not in the catalog")))
     }
 }
+
+impl super::CatalogSnapshot {
+    /// Returns the estimated memory of this snapshot's descriptors, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.definitions.bytes
+    }
+
+    /// Like [`Self::memory_bytes`], with all other versions of the database's descriptors that are in memory.
+    pub fn memory_bytes_of_all_versions(&self) -> usize {
+        self.definitions.versions.bytes()
+    }
+}

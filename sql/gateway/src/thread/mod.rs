@@ -10,7 +10,9 @@
 //! task and the thread run in lockstep: only one of them runs at a time.
 
 mod admission;
+mod guard;
 mod run_queue;
+pub mod running;
 mod waiter;
 mod worker;
 
@@ -112,7 +114,7 @@ impl SessionThread {
         let future = kv::critical_path::measure(self.sequential_round_trips, future.boxed());
         let future = memory::scope(self.memory.take(), future);
         let future = resource_group::scope(self.cpu_account.take().or_else(resource_group::current), future);
-        let future = crate::running::scope(future);
+        let future = running::scope(future);
         let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
 
         async move {

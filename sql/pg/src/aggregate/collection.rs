@@ -10,7 +10,7 @@ use crate::{
     Runtime,
     eval::{self, LARGE_VALUE_BYTES},
     extensions::postgis::{clusters, tiles::TileAggregate},
-    native::json::normalize,
+    functions::native::json::normalize,
     values::io::append_json,
 };
 
@@ -179,7 +179,7 @@ impl CollectingAggregate {
             Items::Bytes(bytes) => Value::Bytea(bytes),
             Items::Elements(elements) => Value::Array(Box::new(Array::one(elements))),
             Items::Arrays(stack) => Value::Array(Box::new(stack)),
-            Items::Ranges(ranges) => crate::native::arrays::multirange_of(self.result_type, ranges)?,
+            Items::Ranges(ranges) => crate::functions::native::arrays::multirange_of(self.result_type, ranges)?,
             Items::JsonArray { text, .. } => Value::Text(json(format!("[{text}]"))?),
             Items::JsonObject { text, .. } => Value::Text(json(format!("{{ {text} }}"))?),
         })

@@ -6,7 +6,7 @@ use rupg_types::{Numeric, NumericSign, Value};
 
 use crate::{
     eval::fast_path::decimal::Decimal,
-    native::numbers::{Scaled, integer_root},
+    functions::native::numbers::{Scaled, integer_root},
 };
 
 /// The greatest scale (number of decimal places) among some inputs.

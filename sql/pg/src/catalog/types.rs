@@ -1,8 +1,5 @@
 //! Questions about a type that is given by its oid, for code without a catalog at hand. See [`super::type_of`].
 
-use rupg_func::Session;
-use rupg_types::Value;
-
 use super::type_of;
 use crate::oids;
 
@@ -38,22 +35,6 @@ pub fn shown(oid: u32) -> String {
         Some(row) if row.is_array() => format!("{}[]", shown(row.element)),
         Some(row) => crate::quoted(&row.name),
         None => rupg_types::format_type(oid).into_owned(),
-    }
-}
-
-/// `pg_proc.oid` of `format_type`.
-const FORMAT_TYPE: u32 = 1081;
-
-/// Returns a type's name with its modifier, such as `numeric(50,2)` or `interval(3)`.
-pub(crate) fn format_with_typmod(oid: u32, type_mod: i32, session: &dyn Session) -> String {
-    let args = &[rupg_types::oid::OID, rupg_types::oid::INT4];
-    let ret = rupg_types::oid::TEXT;
-    let call = rupg_func::Call { session, args, ret, variadic: false, want: None };
-    let arguments = [Value::Oid(oid), Value::Int4(type_mod)];
-    let format_type = crate::native::body(FORMAT_TYPE).kernel.filter(|_| oid < oids::FIRST_USER);
-    match format_type.map(|format_type| format_type(&call, &arguments)) {
-        Some(Ok(Value::Text(name))) => name,
-        _ => shown(oid),
     }
 }
 

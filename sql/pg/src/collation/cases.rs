@@ -3,7 +3,7 @@
 use rupg_common::Result;
 
 use super::{Collator, LocaleProvider};
-use crate::{interrupt, kernel::text_buffer::map_characters, parse::parsed::not_yet};
+use crate::{interrupt, parse::parsed::not_yet, text_buffer::map_characters};
 
 impl Collator {
     /// Returns true if letters have the full cases and classes of Unicode, as opposed to those of the C library.

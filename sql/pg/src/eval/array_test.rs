@@ -19,7 +19,7 @@ use super::{
     node::{CompiledExpr, malformed_expr_error, with_evaluated_pair},
     value_bytes,
 };
-use crate::{Runtime, interrupt, native::arrays::sort_by, tree::Expr};
+use crate::{Runtime, functions::native::arrays::sort_by, interrupt, tree::Expr};
 
 /// The threshold for switching from linear to binary search. An array is sorted once it has more elements than this,
 /// and has been searched more often than this.

@@ -55,7 +55,7 @@ impl Compiler<'_> {
                 }
 
                 crate::kernel::register_type(to);
-                let value = crate::compat::kernels::parse_input(to, &text, scope.runtime())?;
+                let value = crate::functions::compat::kernels::parse_input(to, &text, scope.runtime())?;
                 scope.runtime().check_named_schema(to, &text, &value)?;
                 Ok(value)
             })

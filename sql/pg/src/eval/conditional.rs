@@ -5,8 +5,7 @@ use rupg_types::{Value, oid};
 
 use super::{
     compiler::Compiler,
-    copy::copy_of,
-    fast_path,
+    copy_of, fast_path,
     function::Function,
     node::{CompiledExpr, EvalScope, malformed_expr_error, with_evaluated_pair},
 };

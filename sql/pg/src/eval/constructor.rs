@@ -7,12 +7,13 @@ use rupg_types::{Array, ArrayDim, MAXDIM, Record, Value};
 
 use super::{
     compiler::Compiler,
-    copy::copy_of,
+    copy_of,
     node::{CompiledExpr, eval_all, malformed_expr_error},
 };
 use crate::{
-    catalog, interrupt, kernel,
-    native::arrays::ELEMENT_BYTES,
+    catalog,
+    functions::native::arrays::ELEMENT_BYTES,
+    interrupt, kernel,
     oids::FIRST_USER,
     tree::{Expr, FieldStore},
 };

@@ -9,10 +9,10 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Kernel};
 use rupg_types::{Array, Value, oid};
 
-use super::{incomparable, key_encoding::KeyEncoding, value_bytes};
+use super::{incomparable, value_bytes};
 use crate::{
+    functions::{native::arrays::sort_by, value::KeyEncoding},
     interrupt,
-    native::arrays::sort_by,
     tree::{base_type, element_type as element, is_row_type},
 };
 

@@ -14,9 +14,12 @@ use super::{
 use crate::{
     Runtime,
     catalog::{self, Volatility},
-    functions::{collations, overrides},
+    functions::{
+        collations,
+        native::{self, Cost},
+        overrides,
+    },
     kernel,
-    native::{self, Cost},
     oids::{self, FIRST_USER},
     parse::parsed::not_yet,
     runtime::ValueStream,
@@ -101,7 +104,8 @@ impl NativeCode {
         let code = *slot.get_or_init(|| NativeCode {
             kernel: match row.oid {
                 fast_path::jsonb::TO_JSONB => Some(fast_path::jsonb::to_jsonb),
-                _ => container::ordering_kernel(row.oid).or_else(|| crate::compat::kernels::for_function(row.oid)),
+                _ => container::ordering_kernel(row.oid)
+                    .or_else(|| crate::functions::compat::kernels::for_function(row.oid)),
             },
             set_kernel: native::body(row.oid).set_kernel,
             fast_path: fast_path::for_builtin(row),

@@ -6,8 +6,9 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Value, format_type, oid};
 
-use super::{fast_path, key_encoding::KeyEncoding};
+use super::fast_path;
 use crate::{
+    functions::value::KeyEncoding,
     kernel::types::{Representation, representation},
     tree::{base_type, element_type as element},
 };

@@ -8,7 +8,7 @@ use super::{
     node::{CompiledExpr, eval_all},
 };
 use crate::{
-    native::json::assign,
+    functions::native::json::assign,
     tree::{Expr, Subscript},
 };
 

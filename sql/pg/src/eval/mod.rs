@@ -14,7 +14,6 @@ mod compiler;
 mod conditional;
 mod constructor;
 mod container;
-mod copy;
 mod domain;
 mod element;
 mod environment;
@@ -24,10 +23,9 @@ pub mod implication;
 mod incomparable;
 mod json_mutability;
 mod jsonb_subscript;
-mod key_encoding;
+mod key_prefix;
 mod node;
 pub mod predicate;
-mod serialization;
 mod set_call;
 mod sort_order;
 mod sql_json;
@@ -35,7 +33,7 @@ mod subscript;
 pub mod support;
 #[cfg(test)]
 mod tests;
-pub(crate) mod xml;
+mod xml;
 
 use std::{
     fmt,
@@ -48,21 +46,21 @@ use rupg_types::Value;
 use compiler::Compiler;
 pub(crate) use constructor::append_subarray;
 pub use constructor::{array_of, record_of};
-pub use copy::copy_of;
 pub use domain::{check_domains, domain_violation};
 pub use element::{JsonbIndex, Operand, Registers, is_element_read};
 pub use environment::{ColumnId, Environment, Memo, RowEnvironment, SubplanId};
-pub use fast_path::{compare, integer_value, is_comparable};
+pub use fast_path::integer_value;
 pub use incomparable::{RowField, RowShapes, dissimilar_fields, incomparable_field, no_comparison, row_fields};
 pub use json_mutability::is_mutable_json;
-pub use key_encoding::{
-    enum_labels, has_binary_order, has_prefix_order, has_stored_sort_key, key_prefix, stored_sort_key,
-};
+pub use key_prefix::{has_prefix_order, key_prefix};
 use node::{CompiledExpr, EvalScope};
 
+pub use crate::functions::value::{
+    compare, copy_of, deserialize, enum_labels, has_binary_order, has_stored_sort_key, is_comparable, serialize,
+    stored_sort_key, value_bytes,
+};
 use crate::tree::{Expr, ExprKind, JoinRow, Var};
 
-pub use serialization::{deserialize, serialize, value_bytes};
 pub use set_call::{SetCall, SetRows};
 pub use sort_order::SortOrder;
 pub(crate) use sort_order::compare_default;

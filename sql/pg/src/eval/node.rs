@@ -6,7 +6,7 @@ use rupg_common::{Error, Result};
 use rupg_types::Value;
 
 use super::{
-    copy::copy_of,
+    copy_of,
     element::JsonbIndex,
     environment::{Environment, MemoKey, SubplanId},
 };

@@ -13,9 +13,8 @@ use super::{Environment, LazyCompiledExpr, Scalar, function::Function};
 use crate::{
     functions::{
         column_definitions::{self, ResultColumn},
-        overrides,
+        native, overrides,
     },
-    native,
     runtime::ValueStream,
     tree::{Column, Expr, ExprKind},
 };

@@ -9,11 +9,11 @@ use rupg_types::{
     USECS_PER_DAY, USECS_PER_SEC, Value, oid,
 };
 
-use super::{fast_path, function::Function, incomparable::is_anonymous, key_encoding::KeyEncoding};
+use super::{fast_path, function::Function, incomparable::is_anonymous};
 use crate::{
     Runtime,
     collation::Collator,
-    functions::collations::values::TextComparison,
+    functions::{collations::values::TextComparison, value::KeyEncoding},
     oids::FIRST_USER,
     tree::{SortGroup, base_type},
 };

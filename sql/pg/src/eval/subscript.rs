@@ -8,12 +8,12 @@ use rupg_types::{Array, ArrayDim, MAX_ARRAY_SIZE, NAME_MAX_BYTES, Value, oid};
 use super::{
     compiler::Compiler,
     constructor::as_element,
-    copy::copy_of,
+    copy_of,
     node::{CompiledExpr, EvalScope, malformed_expr_error},
 };
 use crate::{
+    functions::native::arrays::ELEMENT_BYTES,
     interrupt,
-    native::arrays::ELEMENT_BYTES,
     parse::parsed::not_yet,
     tree::{Expr, ExprKind, Subscript},
 };

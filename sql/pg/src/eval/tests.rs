@@ -63,7 +63,7 @@ fn fast_paths_give_the_values_and_errors_of_the_kernels() {
                 continue;
             }
 
-            let kernel = crate::compat::kernels::for_function(operator.code).unwrap();
+            let kernel = crate::functions::compat::kernels::for_function(operator.code).unwrap();
             let call =
                 Call { session: runtime, args: &[type_oid; 2], ret: operator.result, variadic: false, want: None };
             for (left, right) in pairs(&values[..values.len() - 1]) {

@@ -2,7 +2,7 @@
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::type_error;
-use rupg_types::{Array, Value, XmlStandalone, oid};
+use rupg_types::{Array, Value, XmlStandalone};
 
 use super::{
     check_domains,
@@ -12,9 +12,11 @@ use super::{
 };
 use crate::{
     Runtime,
-    functions::xpath::{self, indent::indent, is_document},
+    functions::{
+        native::xml::{admit_check, xml_text},
+        xpath::{self, indent::indent, is_document},
+    },
     interrupt, kernel,
-    native::xml::{admit_check, escaped_bytes},
     parse::parsed::not_yet,
     tree::{self, Expr, XmlExpr, XmlOp, XmlTable},
 };
@@ -55,33 +57,6 @@ impl Compiler<'_> {
             table: table.clone(),
         };
         Ok(CompiledExpr::computation(move |scope| compiled.rows(scope)))
-    }
-}
-
-/// Returns the text of a non-NULL value in XML. That of an attribute, for which `is_content` is false, is not yet escaped.
-pub(crate) fn xml_text(type_oid: u32, value: &Value, is_content: bool, runtime: &Runtime<'_>) -> Result<String> {
-    // Each level of these doubles the quotes within it, which only our own output bounds.
-    let has_quotes = |value: &Value| matches!(value, Value::Record(_) | Value::Range(_) | Value::Multirange(_));
-
-    let (type_oid, value) = kernel::to_printable(type_oid, value, runtime);
-    match &*value {
-        Value::Array(array) if array.values.iter().flatten().next().is_some_and(has_quotes) => {
-            let element_type = tree::element_type(tree::base_type(type_oid));
-            let elements = array.values.iter().flatten().map(|element| xml_text(element_type, element, true, runtime));
-            let elements = elements.collect::<Result<Vec<_>>>()?;
-            interrupt::allocate(2 * elements.iter().map(String::len).sum::<usize>())?;
-            Ok(elements.iter().flat_map(|text| ["<element>", text, "</element>"]).collect())
-        }
-        value if has_quotes(value) => {
-            let mut text = Vec::new();
-            kernel::output(type_oid, value, runtime, &mut text)?;
-            interrupt::allocate(text.len())?;
-            xml_text(oid::TEXT, &Value::text(String::from_utf8_lossy(&text)), is_content, runtime)
-        }
-        value => {
-            interrupt::allocate(if type_oid == oid::XML { 2 * value_bytes(value) } else { escaped_bytes(value) })?;
-            rupg_func::xml_value(type_oid, value, is_content, runtime)
-        }
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     };
     let arguments = arguments.iter().map(widened).collect::<Result<Vec<_>>>()?;
 
-    let Value::Array(next) = crate::native::body(function).call(call, &arguments)? else {
+    let Value::Array(next) = crate::functions::native::body(function).call(call, &arguments)? else {
         return Err(malformed_state_error());
     };
     Ok(Value::Array(Box::new(Array::one(next.values.into_iter().take(NUMBERS).collect()))))

@@ -7,7 +7,7 @@ use rupg_types::Value;
 use crate::{
     encoding::Encoding,
     interrupt,
-    kernel::text_buffer::{PIECE_BYTES, append, finish},
+    text_buffer::{PIECE_BYTES, append, finish},
 };
 
 /// The `pg_proc.oid` of `length(bytea, name)`.
@@ -28,7 +28,7 @@ fn multibyte_encoding(name: &Value) -> Option<Encoding> {
 }
 
 fn call_builtin(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    crate::native::body(function).call(call, arguments)
+    crate::functions::native::body(function).call(call, arguments)
 }
 
 fn validate_and_decode(bytes: &[u8], from: Encoding) -> Result<Vec<u8>> {

@@ -247,7 +247,7 @@ impl Host for NoHost {
         self.reserve(0)
     }
     fn reserve(&self, bytes: usize) -> Result<()> {
-        crate::functions::interrupt::check_allocation(bytes)
+        crate::interrupt::check_allocation(bytes)
     }
     fn notice(&self, _: Error) {}
     fn call_scope(&self) -> &CallScope {

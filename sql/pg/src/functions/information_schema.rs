@@ -4,7 +4,7 @@
 use rupg_func::{Call, Session};
 use rupg_types::{Record, Value, oid};
 
-use crate::{catalog::types, relations};
+use crate::{kernel, relations};
 
 /// The implementation of a helper such as `_pg_char_max_length`, which takes a type's oid and modifier.
 type TypmodFunction = fn(u32, i32, &dyn Session) -> Option<Value>;
@@ -100,7 +100,7 @@ fn interval_fields(type_oid: u32, modifier: i32, session: &dyn Session) -> Optio
         return None;
     }
 
-    let type_name = types::format_with_typmod(type_oid, modifier, session);
+    let type_name = kernel::format_with_typmod(type_oid, modifier, session);
     let rest = type_name
         .strip_prefix("interval")?
         .trim_start_matches(|letter: char| "()".contains(letter) || letter.is_ascii_digit());

@@ -13,9 +13,11 @@ use rupg_types::{Array, ArrayDim, MAXDIM, Record, Value, oid};
 use super::column_definitions::{self, ResultColumn};
 use crate::{
     StackGuard, catalog,
-    eval::value_bytes,
+    functions::{
+        native::json::{self, Document, Kind, Node},
+        value::value_bytes,
+    },
     interrupt,
-    native::json::{self, Document, Kind, Node},
     stack::{MAX_PARSE_DEPTH, too_deep},
 };
 

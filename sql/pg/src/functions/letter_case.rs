@@ -2,7 +2,7 @@
 
 use rupg_common::Result;
 
-use crate::{collation::LetterRules, compat::text_search, kernel::text_buffer::map_characters};
+use crate::{collation::LetterRules, functions::compat::text_search, text_buffer::map_characters};
 
 pub(super) fn lower(text: &str) -> Result<String> {
     map_characters(text, text_search::lower)

@@ -128,7 +128,7 @@ fn hash_by_class(call: &Call<'_>, function: Option<u32>, type_oid: u32, value: V
     let Some(function) = function else { return hash_of_value(type_oid, value) };
     let args = [type_oid, oid::INT8];
     let arguments = [value, Value::Int8(HASH_PARTITION_SEED.cast_signed())];
-    let hash = match crate::native::body(function).kernel.filter(|_| !is_user_defined(function)) {
+    let hash = match crate::functions::native::body(function).kernel.filter(|_| !is_user_defined(function)) {
         Some(kernel) => kernel(
             &Call { session: call.session, args: &args, ret: oid::INT8, variadic: false, want: None },
             &arguments,

@@ -87,7 +87,7 @@ impl Builtin {
 
     /// Runs the kernel of `setseed`. Fails with 22023 unless `seed` is from -1 to 1.
     pub fn seed_random(seed: f64) -> Result<()> {
-        let found = builtin::proc_by_oid(SETSEED).zip(crate::compat::kernels::for_function(SETSEED));
+        let found = builtin::proc_by_oid(SETSEED).zip(crate::functions::compat::kernels::for_function(SETSEED));
         let (row, kernel) = found.ok_or_else(|| rupg_common::Error::internal("setseed has no kernel"))?;
         NO_SESSION
             .with(|runtime| Step::Function(row, kernel, Vec::new()).run(&[Value::Float8(seed)], runtime).map(drop))
@@ -115,7 +115,7 @@ impl Step {
     fn function(oid: u32, constants: &[Value]) -> Option<Step> {
         let row = builtin::proc_by_oid(oid).filter(|row| row.strict && !overrides::is_replaced(oid))?;
         let constants = constants.iter().take(row.argtypes.len() - 1).cloned().collect();
-        Some(Step::Function(row, crate::compat::kernels::for_function(oid)?, constants))
+        Some(Step::Function(row, crate::functions::compat::kernels::for_function(oid)?, constants))
     }
 
     fn is_immutable(&self) -> bool {
@@ -137,7 +137,7 @@ impl Step {
             Step::Function(row, kernel, constants) => {
                 let call = Call { session: runtime, args: row.argtypes, ret: row.rettype, variadic: false, want: None };
                 let run = |arguments: &[Value]| {
-                    crate::native::body(row.oid).cost.admit(&call, arguments)?;
+                    crate::functions::native::body(row.oid).cost.admit(&call, arguments)?;
                     kernel(&call, arguments)
                 };
                 if constants.is_empty() { run(arguments) } else { run(&[arguments, constants].concat()) }

@@ -47,7 +47,7 @@ impl Operator {
 
     fn apply(self, operands: &[Value; 2], result_type: u32) -> Result<Value> {
         thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
-        let body = crate::native::body(self.row.code);
+        let body = crate::functions::native::body(self.row.code);
         if body.kernel.is_none() {
             return Err(not_yet(&format!("operator {}", self.signature_text())));
         }

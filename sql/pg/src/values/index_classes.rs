@@ -101,7 +101,7 @@ pub fn is_undeclared_default(name: &str) -> bool {
 impl IndexClass {
     fn from_builtin(row: &OpclassRow) -> Option<Self> {
         let (method, _) = METHODS.iter().find(|(_, oid)| *oid == row.method)?;
-        (!crate::compat::pg19::later_type(row.intype)).then(|| IndexClass {
+        (!crate::functions::compat::pg19::later_type(row.intype)).then(|| IndexClass {
             name: row.name.to_owned(),
             method: (*method).to_owned(),
             extension: None,

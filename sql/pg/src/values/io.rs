@@ -12,22 +12,21 @@ use super::{
 };
 use crate::{
     SessionSnapshot,
-    catalog::{
-        Catalog,
-        types::{self, below_domains},
-    },
+    catalog::{Catalog, types::below_domains},
     extensions::base_type::forms,
-    functions::domains,
+    functions::{
+        domains,
+        native::{Estimate, json, system::type_io},
+    },
     interrupt,
     kernel::{self, register_type},
-    native::{Estimate, json, system::type_io},
     oids::FIRST_USER,
     runtime::Runtime,
 };
 
 /// The name of a type with its modifier: `numeric(50,2)`, `interval(3)`.
 pub fn shown_with(oid: u32, type_mod: i32) -> String {
-    types::format_with_typmod(oid, type_mod, &Runtime::for_type(&SessionSnapshot::default(), oid))
+    kernel::format_with_typmod(oid, type_mod, &Runtime::for_type(&SessionSnapshot::default(), oid))
 }
 
 /// Calls the type's input function. Fails with 22P02 or a similar code.
@@ -38,19 +37,8 @@ pub fn input(oid: u32, type_mod: i32, text: &str, session_snapshot: &SessionSnap
 /// Like `input`, with a fast path for types that need no session: booleans, integers, floats, `oid`, `bytea` and
 /// `uuid`. It does not check for interrupts.
 pub fn plain_input(type_oid: u32, text: &str) -> Result<Value> {
-    let value = match type_oid {
-        oid::BOOL => rupg_types::bool_in(text).map(Value::Bool),
-        oid::INT2 => rupg_types::int2_in(text).map(Value::Int2),
-        oid::INT4 => rupg_types::int4_in(text).map(Value::Int4),
-        oid::INT8 => rupg_types::int8_in(text).map(Value::Int8),
-        oid::FLOAT4 => rupg_types::float4_in(text).map(Value::Float4),
-        oid::FLOAT8 => rupg_types::float8_in(text).map(Value::Float8),
-        oid::OID => rupg_types::oid_in(text).map(Value::Oid),
-        oid::BYTEA => rupg_types::bytea_in(text).map(Value::Bytea),
-        oid::UUID => rupg_types::uuid_in(text).map(Value::Uuid),
-        _ => return interrupt::shielded(|| input(type_oid, -1, text, &SessionSnapshot::default())),
-    };
-    value.map_err(rupg_func::type_error)
+    kernel::plain_input(type_oid, text)
+        .unwrap_or_else(|| interrupt::shielded(|| input(type_oid, -1, text, &SessionSnapshot::default())))
 }
 
 /// Like [`receive`], for a value that a client has sent. It admits the cost first, and checks the value as [`input`]

@@ -14,9 +14,10 @@ use super::{
     io,
 };
 use crate::{
-    SessionSnapshot, catalog, interrupt,
+    SessionSnapshot, catalog,
+    functions::native::json,
+    interrupt,
     kernel::types::{Representation, representation},
-    native::json,
     oids::FIRST_USER,
 };
 

@@ -17,8 +17,8 @@ use rupg_common::Result;
 use rupg_types::{QueryItem, TSQUERY_NOT, TSQUERY_OR, Value, oid};
 
 use crate::{
+    functions::native::json::{self, Document, Event, Kind, Node},
     interrupt,
-    native::json::{self, Document, Event, Kind, Node},
     values::{keys, stored},
 };
 

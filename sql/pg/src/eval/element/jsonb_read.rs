@@ -13,12 +13,13 @@ use super::Place;
 use crate::{
     eval::{
         compiler::Compiler,
-        fast_path::jsonb::needs_escapes,
         node::{CompiledExpr, EvalScope},
     },
+    functions::{
+        jsonb_index::{JsonbText, needs_escapes},
+        native::json,
+    },
     interrupt,
-    jsonb_index::JsonbText,
-    native::json,
     tree::{Expr, ExprKind, Func},
 };
 

@@ -9,8 +9,10 @@ use crate::{
         compiler::Compiler,
         node::{CompiledExpr, eval_all},
     },
-    jsonb_index::JsonbText,
-    native::json::{self, Search},
+    functions::{
+        jsonb_index::JsonbText,
+        native::json::{self, Search},
+    },
     tree::Func,
 };
 

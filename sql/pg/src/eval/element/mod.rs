@@ -20,7 +20,7 @@ use super::{
     environment::MemoKey,
     node::{CompiledExpr, EvalScope, malformed_expr_error},
 };
-pub use crate::jsonb_index::{JsonbIndex, Operand};
+pub use crate::functions::jsonb_index::{JsonbIndex, Operand};
 use crate::tree::{Expr, ExprKind};
 
 /// A value that never changes, with its index.

@@ -9,9 +9,8 @@ use rupg_types::{Record, Value, oid};
 
 use crate::{
     eval::{node::malformed_expr_error, value_bytes},
+    functions::{jsonb_index::needs_escapes, native::json::normalize},
     interrupt,
-    jsonb_index::split_value,
-    native::json::normalize,
 };
 
 /// `pg_proc.oid` of [`to_jsonb`].
@@ -72,56 +71,4 @@ fn sorted_keys(type_oid: u32, row: &Record) -> Option<Vec<(usize, String)>> {
 
 fn write_string(text: &str, out: &mut String) {
     if needs_escapes(text) { rupg_types::json_escape(text, out) } else { out.extend(["\"", text, "\""]) }
-}
-
-/// Returns true if the text needs JSON escapes. The loop has no early exit, so that it can be vectorised.
-pub(crate) fn needs_escapes(text: &str) -> bool {
-    text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
-}
-
-/// The fast path of `jsonb @> jsonb` for two objects. Returns `None` if the general implementation must handle the case.
-pub(crate) fn contains(document: &str, pattern: &str) -> Option<bool> {
-    /// The document is scanned for each field of the pattern.
-    const MAX_FIELDS: usize = 8;
-
-    let mut rest = pattern.strip_prefix('{').filter(|_| document.starts_with('{'))?;
-    for _ in 0..=MAX_FIELDS {
-        if rest == "}" {
-            return Some(true);
-        }
-
-        let (name, after_name) = split_value(rest)?;
-        let (pattern_value, after_value) = split_value(after_name.strip_prefix(": ")?)?;
-        let Some(field_value) = find_field(document, name.strip_prefix('"')?.strip_suffix('"')?)? else {
-            return Some(false);
-        };
-        if field_value != pattern_value {
-            // Different texts may still match: a container may hold the wanted one, and 1.0 equals 1.
-            let has_fraction = |value: &str| !value.starts_with('"') && value.contains('.');
-            return (!pattern_value.starts_with(['{', '['])
-                && !has_fraction(field_value)
-                && !has_fraction(pattern_value))
-            .then_some(false);
-        }
-        rest = after_value.strip_prefix(", ").unwrap_or(after_value);
-    }
-    None
-}
-
-/// The text of a field's value; `Some(None)` if the object has no such field.
-fn find_field<'a>(document: &'a str, key: &str) -> Option<Option<&'a str>> {
-    if needs_escapes(key) {
-        return None;
-    }
-
-    let mut rest = document.strip_prefix('{')?;
-    while rest != "}" {
-        let (name, after_name) = split_value(rest)?;
-        let (value, after_value) = split_value(after_name.strip_prefix(": ")?)?;
-        if name.strip_prefix('"')?.strip_suffix('"')? == key {
-            return Some(Some(value));
-        }
-        rest = after_value.strip_prefix(", ").unwrap_or(after_value);
-    }
-    Some(None)
 }

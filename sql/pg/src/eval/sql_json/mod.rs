@@ -19,7 +19,7 @@ use super::{
 use crate::{
     Runtime,
     extensions::base_type::runtime::with_json_casts,
-    native::json::{self, Output},
+    functions::native::json::{self, Output},
     tree::{IsJson, JsonCtor, JsonCtorKind, JsonFormatKind, JsonItemType},
     values::io::append_json,
 };

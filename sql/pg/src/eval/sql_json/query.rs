@@ -13,13 +13,15 @@ use crate::{
         element::PlaceExpr,
         node::{CompiledExpr, EvalScope},
     },
-    functions::json_rows,
-    jsonb_index::JsonbText,
-    kernel,
-    native::json::{
-        Document, Kind, Output,
-        path::{SqlJsonPath, datetime_type},
+    functions::{
+        json_rows,
+        jsonb_index::JsonbText,
+        native::json::{
+            Document, Kind, Output,
+            path::{SqlJsonPath, datetime_type},
+        },
     },
+    kernel,
     tree::{Expr, ExprKind, JsonBehavior, JsonExpr, JsonExprOp, JsonWrapper},
 };
 

@@ -12,8 +12,7 @@ use crate::{
         node::{CompiledExpr, EvalScope},
         record_of, value_bytes,
     },
-    jsonb_index::JsonbText,
-    native::json::path::SqlJsonPath,
+    functions::{jsonb_index::JsonbText, native::json::path::SqlJsonPath},
     tree::{JsonTable, JsonTablePlan},
 };
 

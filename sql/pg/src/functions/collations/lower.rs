@@ -22,10 +22,10 @@ use crate::{
     extensions::{self, base_type},
     functions::{
         collations::values::{is_row, key_type},
+        native::patterns,
         operators::{Operator, Strategy},
         overrides,
     },
-    native::patterns,
     node::{Aggref, Expr, ExprKind, Func, FuncForm},
     oids::{OWN_FUNCTIONS, PLPGSQL, SQL, is_user_defined},
     parse::parsed::not_yet,

@@ -20,8 +20,7 @@ use rupg_types::{Value, oid};
 use crate::{
     catalog::Catalog,
     collation::{C, Collator, KEY_FUNCTION, PREFIX_FUNCTION},
-    functions::overrides,
-    native::patterns,
+    functions::{native::patterns, overrides},
     node::{Expr, ExprKind, Func, Query},
     oids::{self, OWN_FUNCTIONS, is_user_defined},
 };

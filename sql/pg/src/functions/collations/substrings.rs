@@ -11,7 +11,7 @@ use rupg_types::{Array, Value};
 use crate::{
     collation::Collator,
     interrupt,
-    kernel::text_buffer::{append, finish},
+    text_buffer::{append, finish},
 };
 
 /// The steps that comparing one byte of a text takes.

@@ -5,8 +5,8 @@ use rupg_types::{Record, Value, oid};
 
 use crate::{
     collation::{Collator, KEY_FUNCTION},
+    functions::native::json::unescape,
     interrupt,
-    native::json::unescape,
     node::Expr,
 };
 
@@ -106,7 +106,7 @@ impl Collator {
         Ok(match value {
             Value::Text(text) => change(self, text, form)?,
             Value::Array(array) => {
-                interrupt::allocate(crate::eval::value_bytes(value))?;
+                interrupt::allocate(crate::functions::value::value_bytes(value))?;
                 let mut array = array.clone();
                 for element in array.values.iter_mut().flatten() {
                     *element = self.map_collated_texts(element, form, change, changed_type)?;
@@ -215,7 +215,9 @@ mod tests {
         let collator = Collator::of_stored("icu:deterministic:en").unwrap();
         let document = Value::text(r#"{"": ["a b", "\\", "\"ä\" ", 1], "k": null}"#);
         let prefixed = collator.add_key_prefixes(&document, TextComparison::Jsonb).unwrap();
-        assert!(prefixed != document && crate::native::json::check_syntax(prefixed.as_str().unwrap()).is_ok());
+        assert!(
+            prefixed != document && crate::functions::native::json::check_syntax(prefixed.as_str().unwrap()).is_ok()
+        );
         assert_eq!(collator.strip_key_prefixes(&prefixed, TextComparison::Jsonb).unwrap(), document);
     }
 }

@@ -14,8 +14,8 @@ use super::{
 use crate::{
     catalog,
     collation::{LetterRules, LexemeCases},
-    compat::{kernels::call_builtin, text_search::Folding},
     extensions::unaccent::{self, Rules},
+    functions::compat::{kernels::call_builtin, text_search::Folding},
     interrupt, oids,
 };
 

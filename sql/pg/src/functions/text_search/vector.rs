@@ -11,7 +11,7 @@ use super::{
     json::{self, Piece, PieceKind},
     push, text_at, unexpected_arguments, vector_at,
 };
-use crate::{interrupt, tree};
+use crate::{catalog, interrupt};
 
 /// Collects the lexemes of some texts.
 #[derive(Default)]
@@ -103,7 +103,7 @@ pub(crate) fn statistics(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec
     let has_filter = is_counted.contains(&true);
 
     let (types, rows) = call.session.run_query(text_at(arguments, 0)?)?;
-    if !matches!(types[..], [only] if tree::base_type(only) == oid::TSVECTOR) {
+    if !matches!(types[..], [only] if catalog::types::base_type(only) == oid::TSVECTOR) {
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "ts_stat query must return one tsvector column"));
     }
 

@@ -8,7 +8,7 @@ use std::{
 use roxmltree::{Document, Node, NodeType, ParsingOptions};
 use rupg_common::{Error, Result, SqlState};
 
-use crate::{functions::interrupt, native, parse::parsed::not_yet};
+use crate::{functions::native, interrupt, parse::parsed::not_yet};
 
 /// The type of a node (XPath 1.0, section 5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use super::{
     library::{XPathContext, XPathValue, copy},
     syntax::{Axis, Expr, Step},
 };
-use crate::functions::interrupt;
+use crate::interrupt;
 
 impl XPathContext<'_> {
     /// Evaluates an expression. Fails with 22000 for an operand of the wrong type or an unknown function.

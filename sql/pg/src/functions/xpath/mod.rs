@@ -20,7 +20,7 @@ use rupg_types::{Array, Value};
 use document::{XmlDocument, escape};
 use library::{XPathContext, XPathValue};
 
-use crate::{interrupt, native};
+use crate::{functions::native, interrupt};
 
 /// Returns whether a text is a well-formed document. Fails if that is too costly to find out.
 pub(crate) fn is_document(text: &str) -> Result<bool> {

@@ -16,7 +16,7 @@ use rupg_func::Call;
 use rupg_types::Value;
 
 use super::{push, text_at};
-use crate::{collation::LetterRules, compat::text_search::is_separator, interrupt};
+use crate::{collation::LetterRules, functions::compat::text_search::is_separator, interrupt};
 
 /// The type of a token, with its number in `ts_token_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
