@@ -207,7 +207,8 @@ impl SessionResources {
             past_bytes >> 10
         );
         let hint = if bytes.saturating_sub(past_bytes) <= limit {
-            "Wait until flaredb.gc_retention has passed. An administrator can run \"flaredb ctl cluster purge\", or raise the limit."
+            "Wait until flaredb.gc_retention has passed and older transactions have ended. An administrator can raise the limit, \
+             or run \"flaredb ctl cluster purge\", which deletes the past of all databases."
         } else {
             "DELETE, TRUNCATE and DROP free space once flaredb.gc_retention has passed, or an administrator has run \"flaredb ctl cluster purge\"."
         };
