@@ -128,6 +128,8 @@ class Channel:
     def __init__(self, port, reads=True):
         self.socket = open_socket(port)
         self.calls = {}
+        # The bytes of answers for which the connection's window has not been renewed.
+        self.consumed_bytes = 0
         self.window = self.stream_window = FIRST_WINDOW_BYTES
         self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         self.send_frame(SETTINGS, 0, 0, struct.pack("!HIHI", 1, 0, 4, LARGEST_WINDOW_BYTES if reads else 1))
@@ -185,6 +187,13 @@ class Channel:
                 has_sent = True
         return has_sent
 
+    def renew_window(self, count):
+        """Without this, the server could send nothing after 2 GiB, and would take the client for stalled."""
+        self.consumed_bytes += count
+        if self.consumed_bytes > LARGEST_WINDOW_BYTES // 2:
+            self.send_frame(WINDOW_UPDATE, 0, 0, struct.pack("!I", self.consumed_bytes))
+            self.consumed_bytes = 0
+
     def read_frame(self):
         head = receive(self.socket, 9)
         kind, flags, stream = struct.unpack("!BBI", head[3:])
@@ -194,6 +203,7 @@ class Channel:
         if kind == DATA:
             call.answer = call.answer or payload
             call.answer_bytes += len(payload)
+            self.renew_window(len(payload))
         elif kind == HEADERS:
             call.status = grpc_status(payload)
         elif kind == RST_STREAM and call.status is None:
