@@ -16,6 +16,7 @@ import pathlib
 import shutil
 import subprocess
 import tempfile
+import threading
 import time
 
 from tests.faults.raw_clients import Channel, Session, SqlError, message, open_socket, prefixed, query
@@ -193,21 +194,48 @@ def repeated_key(trial):
         trial.checks.holds(f"a Read of {count} MiB has the status {status}", call.status == status, call.status)
 
 
-def many_calls(method, request, reads):
+def many_calls(method, request, reads, connections=1):
     """The case of many concurrent calls with large answers or requests."""
 
     def case(trial):
         store_values(trial)
-        channel = trial.channel(reads)
         body = prefixed(request())
-        calls = [channel.start(f"{KV}/{method}", body) for _ in range(trial.clients)]
-        channel.send_all()
-        if reads:
-            channel.await_all()
-            trial.check_outcomes([call.status for call in calls], [OK, RESOURCE_EXHAUSTED, DEADLINE_EXCEEDED])
+        for _ in range(connections):
+            channel = trial.channel(reads)
+            calls = [channel.start(f"{KV}/{method}", body) for _ in range(trial.clients)]
+            channel.send_all()
+            if reads:
+                channel.await_all()
+                trial.check_outcomes([call.status for call in calls], [OK, RESOURCE_EXHAUSTED, DEADLINE_EXCEEDED])
         check_kv_neighbour(trial)
 
     return case
+
+
+def slow_reader(trial):
+    """A client reads its many large answers steadily, at 4 MB/s at most."""
+    store_values(trial)
+    channel = trial.channel()
+    for _ in range(trial.clients):
+        channel.start(f"{KV}/Read", prefixed(read_request()))
+    channel.send_all()
+
+    is_over = threading.Event()
+
+    def read():
+        while not is_over.wait(0.004):
+            channel.read_frame()
+
+    reader = threading.Thread(target=read)
+    reader.start()
+    try:
+        check_kv_neighbour(trial)
+        status = trial.channel().call(f"{KV}/Read", read_request()).status
+        trial.checks.holds("a neighbour reads 10 MiB", status == OK, status)
+        trial.checks.holds("the reader keeps its connection", reader.is_alive())
+    finally:
+        is_over.set()
+        reader.join()
 
 
 def unfinished_writes(connections):
@@ -315,6 +343,10 @@ def list_request():
     return encode({1: "n"})
 
 
+def read_request():
+    return encode({1: "n"}) + encode({2: "k0"}) * 10
+
+
 def swap_request():
     return encode({1: "n", 2: "k0", 3: "other"})
 
@@ -342,7 +374,10 @@ CASES = {
     "kv-lists": many_calls("List", list_request, reads=True),
     "kv-unread-lists": many_calls("List", list_request, reads=False),
     "kv-unread-swaps": many_calls("CompareAndSwap", swap_request, reads=False),
-    "kv-reads": many_calls("Read", lambda: encode({1: "n"}) + encode({2: "k0"}) * 10, reads=True),
+    "kv-reads": many_calls("Read", read_request, reads=True),
+    "kv-slow-reader": slow_reader,
+    "kv-unread-values": many_calls("Read", lambda: encode({1: "n", 2: "k0"}), reads=False, connections=12),
+    "kv-unread-short": many_calls("Read", lambda: encode({1: "n", 2: "absent"}), reads=False, connections=24),
     "kv-unfinished-writes": unfinished_writes(connections=1),
     "kv-unfinished-connections": unfinished_writes(connections=None),
     "kv-empty-changes": empty_changes,

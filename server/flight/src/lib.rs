@@ -154,6 +154,8 @@ fn serve_call(
     let window_bytes = if request.uri().path() == DO_PUT { WINDOW_BYTES as usize } else { 0 };
     let cost = CallCost {
         call_bytes: CALL_BYTES + window_bytes,
+        // A session's group pays for its calls.
+        assured_calls: usize::MAX,
         max_message_bytes: MESSAGE_BYTES,
         message_copies: MESSAGE_COPIES,
     };

@@ -11,6 +11,9 @@
 //!
 //! An answer cannot be taken back from HTTP/2. So a connection that leaves its answers unread is closed when their
 //! memory is needed ([`ConnectionMemory::stalled`]).
+//!
+//! The clients of the KV service are one group, and a request cannot wait while it arrives. So answers leave room for
+//! requests ([`AnswerCharge`]), and one connection can fill the group neither with answers nor with calls.
 
 use std::{
     pin::Pin,
@@ -31,12 +34,13 @@ use kv::Clock;
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use table::memory::MemoryCharge;
+use table::memory::{self, MemoryCharge};
+use tokio::time::timeout;
 use tonic::{Status, body::Body};
 
 use crate::{
     backlog::{self, Backlog, PROGRESS_BYTES, STALLED_AFTER},
-    long_message::{LONG_MESSAGE_BYTES, LongMessage, MessageBudget},
+    long_message::{LONG_MESSAGE_BYTES, LongMessage, MessageBudget, ROOM_POLL},
 };
 
 /// What a call takes with a short request and a short answer, in bytes: its headers, its task and tonic's buffers.
@@ -49,6 +53,25 @@ const DECODED_FIELD_BYTES: usize = 192;
 const DECODING_WAIT: Duration = Duration::from_secs(5);
 /// The interval at which each connection looks whether its client takes its answers.
 const STALL_POLL: Duration = Duration::from_millis(500);
+/// The size of the slices in which HTTP/2 gets an answer. It sends the answers of a connection in turns, so with larger
+/// slices a steady reader of many answers would finish none for seconds.
+const SLICE_BYTES: usize = 32 << 10;
+/// How long an answer waits for memory.
+const ANSWER_WAIT: Duration = Duration::from_secs(10);
+/// An [`AnswerCharge`] of at most this many bytes is not held back for the sake of others.
+const SHORT_ANSWER_BYTES: usize = 32 << 10;
+/// Beyond this many calls of a connection, surplus ones leave room for requests, as answers do.
+const MANY_CALLS: usize = 64;
+
+/// The number of calls of the process that exceed the [`CallCost::assured_calls`] of their connections.
+static SURPLUS_CALLS: AtomicUsize = AtomicUsize::new(0);
+/// Grows whenever an [`AnswerCharge`] or a surplus call finds no room on the node.
+static SHORTAGES: AtomicU64 = AtomicU64::new(0);
+
+/// Returns the bytes of answers above which a connection gets no further long ones. Surplus calls get three times that.
+fn connection_answer_limit() -> usize {
+    memory::meter().map_or(usize::MAX, |meter| meter.limit_bytes()) / 16
+}
 
 /// Returns the status for a call that the node has no memory for.
 pub fn out_of_memory(error: &SqlError) -> Status {
@@ -61,41 +84,139 @@ pub fn out_of_memory(error: &SqlError) -> Status {
 pub struct CallCost {
     /// The bytes that are charged for as long as a call lasts. With 0, a call with short messages is never refused.
     pub call_bytes: usize,
+    /// A connection has more calls than this only while few others do.
+    pub assured_calls: usize,
     /// The size of the longest message, in bytes.
     pub max_message_bytes: usize,
     /// How many copies of a message exist while it is handled.
     pub message_copies: usize,
 }
 
-/// As the extension of a response, the memory that the handler has reserved for its answer and the encoded copy.
-#[derive(Clone, Debug)]
-pub struct AnswerCharge(pub Arc<MemoryCharge>);
+/// The memory that a handler reserves for its answer and the encoded copy. It lasts until the answer has been sent.
+#[derive(Debug)]
+pub struct AnswerCharge {
+    connection: Arc<ConnectionMemory>,
+    charge: MemoryCharge,
+}
+
+impl AnswerCharge {
+    /// Creates an empty charge, which belongs to no tenant.
+    pub fn new(connection: &Arc<ConnectionMemory>) -> Self {
+        AnswerCharge { connection: Arc::clone(connection), charge: MemoryCharge::default() }
+    }
+
+    /// Counts at least `bytes`. Returns false if the connection or the node has no room for that now.
+    pub fn grow_if_room(&mut self, bytes: usize) -> bool {
+        let before = self.charge.bytes();
+        if bytes <= before {
+            return true;
+        }
+
+        let is_held_back =
+            bytes > SHORT_ANSWER_BYTES && (self.is_connection_full() || !self.charge.leaves_room(bytes - before));
+        if is_held_back || !self.charge.resize_if_room(bytes) {
+            return false;
+        }
+        self.connection.answer_bytes.fetch_add(bytes - before, Relaxed);
+        true
+    }
+
+    /// Gives up what it counts, and waits to count `bytes`. Stalled requests and stalled connections give way to it.
+    /// Fails with 53200 after 10 s.
+    pub async fn await_room(&mut self, bytes: usize) -> SqlResult<()> {
+        self.set(0);
+        let connection = Arc::clone(&self.connection);
+        let waiting = async {
+            let _head = connection.waiting_answers.lock().await;
+            while !self.grow_if_room(bytes) {
+                if !self.is_connection_full() {
+                    if connection.messages.evict_stalled() {
+                        continue;
+                    }
+                    SHORTAGES.fetch_add(1, Relaxed);
+                }
+                SystemClock.sleep(ROOM_POLL).await;
+            }
+        };
+
+        let detail = "Other answers, of this connection or of the node, have left no room for this one.";
+        timeout(ANSWER_WAIT, waiting).await.map_err(|_| memory::out_of_memory().with_detail(detail))
+    }
+
+    /// Returns a response that takes the charge to [`ConnectionMemory::serve`].
+    pub fn into_response<T>(self, answer: T) -> tonic::Response<T> {
+        let mut response = tonic::Response::new(answer);
+        response.extensions_mut().insert(Arc::new(self));
+        response
+    }
+
+    fn is_connection_full(&self) -> bool {
+        self.connection.answer_bytes.load(Relaxed) - self.charge.bytes() >= connection_answer_limit()
+    }
+
+    fn set(&mut self, bytes: usize) {
+        self.connection.answer_bytes.fetch_add(bytes.wrapping_sub(self.charge.bytes()), Relaxed);
+        self.charge.set(bytes);
+    }
+}
+
+impl Drop for AnswerCharge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
 
 /// The memory of the calls of one connection.
 #[derive(Debug)]
 pub struct ConnectionMemory {
     messages: MessageBudget,
+    calls: AtomicUsize,
+    /// Its part of [`SURPLUS_CALLS`].
+    surplus_calls: AtomicUsize,
+    /// The sum of its [`AnswerCharge`]s.
+    answer_bytes: AtomicUsize,
+    /// Only the first answer that waits looks for room, so each connection has the same chance.
+    waiting_answers: tokio::sync::Mutex<()>,
     /// The number of encoded answers that HTTP/2 has not sent completely.
     unsent_answers: AtomicUsize,
-    /// Grows whenever the client has taken a slice of an answer.
-    progress: AtomicU64,
+    /// The bytes that the client has taken, and [`PROGRESS_BYTES`] for each whole answer. It wraps around.
+    progress: AtomicUsize,
 }
 
 impl ConnectionMemory {
     /// Creates the record of a new connection.
     pub fn new(messages: MessageBudget) -> Arc<Self> {
-        Arc::new(ConnectionMemory { messages, unsent_answers: AtomicUsize::new(0), progress: AtomicU64::new(0) })
+        Arc::new(ConnectionMemory {
+            messages,
+            calls: AtomicUsize::new(0),
+            surplus_calls: AtomicUsize::new(0),
+            answer_bytes: AtomicUsize::new(0),
+            waiting_answers: tokio::sync::Mutex::default(),
+            unsent_answers: AtomicUsize::new(0),
+            progress: AtomicUsize::new(0),
+        })
     }
 
     /// Completes once the connection must be closed, because the memory of its unread answers is needed.
     pub async fn stalled(self: Arc<Self>) {
         let mut waited = Duration::ZERO;
-        while waited < STALLED_AFTER || !backlog::is_crowded() {
+        let mut progress = self.progress.load(Relaxed);
+        loop {
             let had_unsent_answers = self.unsent_answers.load(Relaxed) > 0;
-            let progress = self.progress.load(Relaxed);
+            let shortages = SHORTAGES.load(Relaxed);
             SystemClock.sleep(STALL_POLL).await;
-            let is_stalled = had_unsent_answers && self.progress.load(Relaxed) == progress;
-            waited = if is_stalled { waited + STALL_POLL } else { Duration::ZERO };
+
+            waited += STALL_POLL;
+            if !had_unsent_answers || self.progress.load(Relaxed).wrapping_sub(progress) >= PROGRESS_BYTES {
+                waited = Duration::ZERO;
+                progress = self.progress.load(Relaxed);
+            }
+
+            let holds_much = self.answer_bytes.load(Relaxed) > PROGRESS_BYTES || self.surplus_calls.load(Relaxed) > 0;
+            let is_in_the_way = holds_much && SHORTAGES.load(Relaxed) != shortages;
+            if waited >= STALLED_AFTER && (is_in_the_way || backlog::is_crowded()) {
+                return;
+            }
         }
     }
 
@@ -105,23 +226,24 @@ impl ConnectionMemory {
         self: Arc<Self>,
         request: Request<Body>,
         cost: CallCost,
-        mut charge: MemoryCharge,
+        charge: MemoryCharge,
         handler: impl FnOnce(Request<Body>) -> F,
     ) -> Response<Body> {
-        if let Err(error) = charge.try_resize(cost.call_bytes) {
-            return out_of_memory(&error).into_http();
-        }
+        let messages = self.messages.clone();
+        let call = match Call::admit(self, cost, charge) {
+            Ok(call) => Arc::new(call),
+            Err(error) => return out_of_memory(&error).into_http(),
+        };
 
         // tonic drops the body of a request before the handler works on its message.
-        let message_charge = Arc::new(Mutex::new(charge.sibling()));
+        let message_charge = Arc::new(Mutex::new(call.charge.sibling()));
         let request = request.map(|body| {
             let charge = Arc::clone(&message_charge);
-            Requests { body, input: BytesMut::new(), messages: self.messages.clone(), cost, charge }.into_body()
+            Requests { body, input: BytesMut::new(), messages, cost, charge }.into_body()
         });
         let mut response = handler(request).await;
 
-        let reserved = response.extensions_mut().remove::<AnswerCharge>();
-        let call = Arc::new(Call { connection: self, charge });
+        let reserved = response.extensions_mut().remove::<Arc<AnswerCharge>>().and_then(Arc::into_inner);
         response.map(|body| Body::new(Answers { body, rest: Bytes::new(), reserved, call }))
     }
 }
@@ -217,10 +339,41 @@ fn count_fields(mut message: &[u8]) -> usize {
     count
 }
 
-/// A call whose handler has answered. It lasts until the last byte of the answer has been sent.
+/// A call. It lasts until the last byte of its answer has been sent.
 struct Call {
     connection: Arc<ConnectionMemory>,
     charge: MemoryCharge,
+    is_surplus: bool,
+}
+
+impl Call {
+    /// Fails with 53200 if there is no room for another call of this connection.
+    fn admit(connection: Arc<ConnectionMemory>, cost: CallCost, charge: MemoryCharge) -> SqlResult<Call> {
+        let other_calls = connection.calls.fetch_add(1, Relaxed);
+        let is_surplus = other_calls >= cost.assured_calls;
+        let mut call = Call { connection, charge, is_surplus };
+
+        if is_surplus {
+            call.connection.surplus_calls.fetch_add(1, Relaxed);
+            let are_too_many = SURPLUS_CALLS.fetch_add(1, Relaxed) >= 3 * connection_answer_limit() / CALL_BYTES;
+            if are_too_many || (other_calls >= MANY_CALLS && !call.charge.leaves_room(cost.call_bytes)) {
+                SHORTAGES.fetch_add(1, Relaxed);
+                return Err(memory::out_of_memory().with_detail("This node has too many calls at a time."));
+            }
+        }
+        call.charge.try_resize(cost.call_bytes)?;
+        Ok(call)
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.connection.calls.fetch_sub(1, Relaxed);
+        if self.is_surplus {
+            self.connection.surplus_calls.fetch_sub(1, Relaxed);
+            SURPLUS_CALLS.fetch_sub(1, Relaxed);
+        }
+    }
 }
 
 /// The body of a response. It hands HTTP/2 one slice at a time, which shows whether the client makes progress.
@@ -243,22 +396,22 @@ impl hyper::body::Body for Answers {
                 Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
                 None => return Poll::Ready(None),
             };
-            let mut answer = UnsentAnswer::new(data, Arc::clone(&self.call));
-            if let Err(error) = answer.count(self.reserved.take().is_some()) {
+            let mut answer = UnsentAnswer::new(data, Arc::clone(&self.call), self.reserved.take());
+            if let Err(error) = answer.count() {
                 self.body = Body::empty();
                 let mut trailers = HeaderMap::new();
                 out_of_memory(&error).add_header(&mut trailers)?;
                 return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
             }
             self.rest = Bytes::from_owner(answer);
-        } else {
-            self.call.connection.progress.fetch_add(1, Relaxed);
         }
 
         // The last slice takes the answer with it.
-        let is_last = self.rest.len() <= PROGRESS_BYTES;
-        let slice = if is_last { std::mem::take(&mut self.rest) } else { self.rest.split_to(PROGRESS_BYTES) };
-        Poll::Ready(Some(Ok(Frame::data(slice))))
+        if self.rest.len() <= SLICE_BYTES {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.rest)))));
+        }
+        let slice = Slice { data: self.rest.split_to(SLICE_BYTES), call: Arc::clone(&self.call) };
+        Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(slice)))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -266,26 +419,50 @@ impl hyper::body::Body for Answers {
     }
 }
 
+/// A part of an answer. It counts as progress when HTTP/2 drops it.
+struct Slice {
+    data: Bytes,
+    call: Arc<Call>,
+}
+
+impl AsRef<[u8]> for Slice {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+impl Drop for Slice {
+    fn drop(&mut self) {
+        self.call.connection.progress.fetch_add(self.data.len(), Relaxed);
+    }
+}
+
 /// Encoded messages, which count until HTTP/2 drops their last slice.
 struct UnsentAnswer {
     data: Bytes,
     call: Arc<Call>,
+    /// Counts the answer in the place of `charge`, if its handler has reserved memory.
+    reserved: Option<AnswerCharge>,
     charge: MemoryCharge,
     backlog: Backlog,
 }
 
 impl UnsentAnswer {
-    fn new(data: Bytes, call: Arc<Call>) -> Self {
+    fn new(data: Bytes, call: Arc<Call>, reserved: Option<AnswerCharge>) -> Self {
         call.connection.unsent_answers.fetch_add(1, Relaxed);
         let charge = call.charge.sibling();
-        UnsentAnswer { data, call, backlog: Backlog::of_results(charge.sibling()), charge }
+        UnsentAnswer { data, call, reserved, backlog: Backlog::of_results(charge.sibling()), charge }
     }
 
     /// Fails with 53200 if unread answers have filled the node, unless this one is short or has reserved its memory.
-    fn count(&mut self, is_reserved: bool) -> SqlResult<()> {
-        self.charge.set(self.data.len());
+    fn count(&mut self) -> SqlResult<()> {
+        match &mut self.reserved {
+            Some(reserved) => reserved.set(self.data.len()),
+            None => self.charge.set(self.data.len()),
+        }
+
         let bytes = self.data.len() + self.call.charge.bytes();
-        if is_reserved || self.data.len() <= CALL_BYTES {
+        if self.reserved.is_some() || self.data.len() <= CALL_BYTES {
             self.backlog.set(bytes);
         }
         self.backlog.grow_to(bytes)
@@ -301,6 +478,6 @@ impl AsRef<[u8]> for UnsentAnswer {
 impl Drop for UnsentAnswer {
     fn drop(&mut self) {
         self.call.connection.unsent_answers.fetch_sub(1, Relaxed);
-        self.call.connection.progress.fetch_add(1, Relaxed);
+        self.call.connection.progress.fetch_add(PROGRESS_BYTES, Relaxed);
     }
 }

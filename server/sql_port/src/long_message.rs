@@ -25,7 +25,7 @@ const STEP_BYTES: usize = 256 << 10;
 /// A message that has not advanced by a step for this long also gives way to what is no message.
 const STALE_AFTER: Duration = Duration::from_secs(1);
 /// The interval at which [`MessageBudget::make_room`] looks for room.
-const ROOM_POLL: Duration = Duration::from_millis(20);
+pub(crate) const ROOM_POLL: Duration = Duration::from_millis(20);
 
 /// The bytes of a message that have arrived, and their charge.
 #[derive(Debug)]
@@ -85,13 +85,16 @@ impl MessageBudget {
         // messages take much memory, and no more go than would make room for one step.
         let is_crowded = self.reserved_bytes() > self.total_bytes / 2;
         let mut evicted_bytes = 0;
-        while buffer.lock().as_mut().is_some_and(|buffer| buffer.charge.try_resize(bytes).is_err()) {
+        while buffer.lock().as_mut().is_some_and(|buffer| !buffer.charge.resize_if_room(bytes)) {
             let may_evict = |stalest: &MemoryReservation| {
                 let is_in_the_way = is_crowded || stalest.advanced_at.elapsed() >= STALE_AFTER;
                 is_in_the_way && evicted_bytes < 2 * STEP_BYTES && !Arc::ptr_eq(&stalest.buffer, buffer)
             };
-            let Some(bytes) = self.evict_stalest_if(may_evict) else { return false };
-            evicted_bytes += bytes;
+            let Some(freed_bytes) = self.evict_stalest_if(may_evict) else {
+                // The last attempt counts as the group's refusal.
+                return buffer.lock().as_mut().is_some_and(|buffer| buffer.charge.try_resize(bytes).is_ok());
+            };
+            evicted_bytes += freed_bytes;
         }
         true
     }
@@ -103,20 +106,24 @@ impl MessageBudget {
         Some(stalest.bytes)
     }
 
+    /// Evicts one message that has stalled. Returns whether there was any.
+    pub(crate) fn evict_stalled(&self) -> bool {
+        self.evict_stalest_if(|stalest| stalest.advanced_at.elapsed() >= STALE_AFTER).is_some()
+    }
+
     /// Resizes `charge` to `bytes`, and evicts stalled messages for it. Fails with 53200 if there is no room within
     /// `wait`.
     pub async fn make_room(&self, charge: &mut MemoryCharge, bytes: usize, wait: Duration) -> SqlResult<()> {
         let mut waited = Duration::ZERO;
-        while let Err(error) = charge.try_resize(bytes) {
-            if !charge.could_hold(bytes) {
-                return Err(error);
-            }
-            if self.evict_stalest_if(|stalest| stalest.advanced_at.elapsed() >= STALE_AFTER).is_some() {
+        while !charge.resize_if_room(bytes) {
+            let could_fit = charge.could_hold(bytes);
+            if could_fit && self.evict_stalled() {
                 continue;
             }
 
-            if waited >= wait {
-                return Err(error);
+            if !could_fit || waited >= wait {
+                // Only the last attempt counts as the group's refusal.
+                return charge.try_resize(bytes);
             }
             SystemClock.sleep(ROOM_POLL).await;
             waited += ROOM_POLL;
@@ -234,6 +241,18 @@ mod tests {
         let is_kept = [steady, trickling, newest].map(|message| message.into_bytes().is_ok());
         assert_eq!(is_kept, [true, false, true]);
         assert_eq!(budget.reserved_bytes(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_wait_for_room_is_one_refusal() {
+        let group = memory::GroupMemory::new();
+        group.configure(Some(64 * STEP as u64), 100);
+        let mut held = MemoryCharge::of_group(Arc::clone(&group));
+        held.set(40 * STEP);
+
+        let outcome = MessageBudget::new(0).make_room(&mut held.sibling(), 40 * STEP, 2 * ROOM_POLL).await;
+        assert!(outcome.is_err());
+        assert_eq!(group.refusals(), 1);
     }
 
     #[test]

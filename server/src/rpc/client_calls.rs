@@ -24,9 +24,10 @@ pub(super) const PUBLIC_MESSAGE_BYTES: usize = kv::space::BATCH_BYTES_MAX + (1 <
 
 /// A Write exists as its message, as the records of its transaction, and as proposals.
 const CLIENT_COST: CallCost =
-    CallCost { call_bytes: CALL_BYTES, max_message_bytes: PUBLIC_MESSAGE_BYTES, message_copies: 3 };
+    CallCost { call_bytes: CALL_BYTES, assured_calls: 8, max_message_bytes: PUBLIC_MESSAGE_BYTES, message_copies: 3 };
 /// An administrator's short calls are served however full the node is.
-const ADMIN_COST: CallCost = CallCost { call_bytes: 0, max_message_bytes: MESSAGE_BYTES_MAX, message_copies: 2 };
+const ADMIN_COST: CallCost =
+    CallCost { call_bytes: 0, assured_calls: usize::MAX, max_message_bytes: MESSAGE_BYTES_MAX, message_copies: 2 };
 
 /// How long a client's call may take with the arrival of its request. The KV service answers in half of that.
 const LONGEST_CLIENT_CALL: Duration = Duration::from_secs(40);

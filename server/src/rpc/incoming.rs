@@ -47,7 +47,7 @@ use tokio::{
 };
 use tonic::{Request, Status, service::Interceptor, transport::server::Connected};
 
-use super::{frames, protection::Protection, services::handle_frame};
+use super::{frames, kv_turns::TurnQueue, protection::Protection, services::handle_frame};
 
 /// The maximum number of gRPC connections for each certificate role (client, admin, node). The limits are separate so
 /// that clients cannot crowd out nodes, which need several connections to each other.
@@ -65,6 +65,8 @@ pub struct Caller {
     pub(super) owes_secret: bool,
     /// The memory of its calls.
     pub(super) memory: Arc<ConnectionMemory>,
+    /// Its reads that wait for a turn.
+    pub(super) turn_queue: TurnQueue,
     permit: PreauthPermit,
     slots: Slots,
     slot: OnceLock<OwnedSemaphorePermit>,
@@ -219,7 +221,9 @@ pub fn admitted(
                     }
                     let memory = ConnectionMemory::new(sql_listener.message_budget().clone());
                     let slot = slot.map(OnceLock::from).unwrap_or_default();
-                    let caller = Caller { subject, address: permit.address, owes_secret, memory, permit, slots, slot };
+                    let address = permit.address;
+                    let turn_queue = TurnQueue::default();
+                    let caller = Caller { subject, address, owes_secret, memory, turn_queue, permit, slots, slot };
                     return Some(AuthenticatedConnection::new(socket, caller, is_link));
                 }
                 _ if !is_link => {}

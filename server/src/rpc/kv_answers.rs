@@ -1,12 +1,8 @@
 //! Reads for the public KV service within the node's memory.
 //!
-//! The size of an answer is known only once it has been read. So a call that can bring much at once first waits for its
-//! turn, with the most that it could bring. What it has brought is then charged until the client has taken it.
-
-use std::{
-    sync::{Arc, LazyLock},
-    time::Duration,
-};
+//! What a call has read is charged until the client has taken it. A call that finds no room drops all that it has read,
+//! waits for room of the size that it now expects, and reads again. So one that waits holds neither values nor a turn
+//! ([`super::kv_turns`]), and calls cannot keep each other waiting.
 
 use bytes::Bytes;
 use kv::{
@@ -15,37 +11,24 @@ use kv::{
 };
 use node::PublicKv;
 use platform::MESSAGE_BYTES_MAX;
-use proto::wire::{CompareAndSwapResponse, KeyValue, ListResponse, ReadResponse};
-use sql_port::{
-    grpc_calls::{AnswerCharge, out_of_memory},
-    long_message::MessageBudget,
-};
-use table::memory::{self, MemoryCharge};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use proto::wire::{CompareAndSwapRequest, CompareAndSwapResponse, KeyValue, ListResponse, ReadResponse};
+use sql_port::grpc_calls::{AnswerCharge, out_of_memory};
 use tonic::{Response, Status};
 
-use super::public_kv::to_status;
+use super::{
+    incoming::Caller,
+    kv_turns::{MAX_TURN_VALUES, TURNS, TurnQueue},
+    public_kv::to_status,
+};
 
-/// The number of keys that are read at a time.
-const KEYS_PER_STEP: usize = 32;
 /// The most that a List holds while it reads, in values of the greatest size: its rows, and the next page of its scan.
 const LIST_VALUES: usize = 2 * PAGE_BYTES_ABOUT / VALUE_BYTES_MAX;
 /// An answer exists as values and as an encoded message.
 const ANSWER_COPIES: usize = 2;
 /// More than the tags and lengths of a pair in an answer, in bytes.
 const PAIR_OVERHEAD_BYTES: usize = 16;
-/// How long an answer waits for memory.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
-
-/// One permit for each value of the greatest size that reads may bring at once. They get a quarter of the memory.
-static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
-    let limit_bytes = memory::meter().map_or(usize::MAX, |meter| meter.limit_bytes());
-    Semaphore::new((limit_bytes / 4 / VALUE_BYTES_MAX).max(KEYS_PER_STEP))
-});
-
-async fn await_turn(value_count: usize) -> Option<SemaphorePermit<'static>> {
-    TURNS.acquire_many(value_count as u32).await.ok()
-}
+/// An answer is expected to be at most this many times as long as the part that has been read.
+const MAX_EXTRAPOLATION: usize = 8;
 
 fn encoded_bytes(pairs: &[KeyValue]) -> usize {
     pairs.iter().map(|pair| pair.key.len() + pair.value.len() + PAIR_OVERHEAD_BYTES).sum()
@@ -55,31 +38,32 @@ fn found_pairs(keys: &[Bytes], values: Vec<Option<Bytes>>) -> Vec<KeyValue> {
     keys.iter().zip(values).filter_map(|(key, value)| Some(KeyValue { key: key.clone(), value: value? })).collect()
 }
 
+/// The outcome of one attempt of a Read.
+enum Attempt {
+    Charged(Vec<KeyValue>),
+    NoRoom { expected_bytes: usize },
+}
+
 /// Builds the answer of one call.
 pub(super) struct AnswerBuilder<'a> {
     service: PublicKv,
-    messages: &'a MessageBudget,
-    charge: MemoryCharge,
+    turn_queue: &'a TurnQueue,
+    charge: AnswerCharge,
 }
 
 impl<'a> AnswerBuilder<'a> {
-    /// Stalled requests in `messages` give way to the answer.
-    pub fn new(service: PublicKv, messages: &'a MessageBudget) -> Self {
-        AnswerBuilder { service, messages, charge: MemoryCharge::default() }
+    pub fn new(service: PublicKv, caller: &'a Caller) -> Self {
+        AnswerBuilder { service, turn_queue: &caller.turn_queue, charge: AnswerCharge::new(&caller.memory) }
     }
 
-    /// Charges an answer of `bytes`. Only its first part waits for room: answers that have some and wait for more
-    /// would keep each other waiting.
-    async fn charge(&mut self, bytes: usize) -> Result<(), Status> {
-        let wait = if self.charge.bytes() <= VALUE_BYTES_MAX { ANSWER_WAIT } else { Duration::ZERO };
-        let charged = self.messages.make_room(&mut self.charge, bytes * ANSWER_COPIES, wait).await;
-        charged.map_err(|error| out_of_memory(&error))
+    /// Charges an answer of `bytes`, if there is room for it now.
+    fn try_charge(&mut self, bytes: usize) -> bool {
+        self.charge.grow_if_room(bytes * ANSWER_COPIES)
     }
 
-    fn into_response<T>(self, answer: T) -> Response<T> {
-        let mut response = Response::new(answer);
-        response.extensions_mut().insert(AnswerCharge(Arc::new(self.charge)));
-        response
+    /// Waits until an answer of `bytes` is charged.
+    async fn reserve(&mut self, bytes: usize) -> Result<(), Status> {
+        self.charge.await_room(bytes * ANSWER_COPIES).await.map_err(|error| out_of_memory(&error))
     }
 
     /// Answers a Read. Fails with OUT_OF_RANGE if the answer would exceed [`MESSAGE_BYTES_MAX`].
@@ -92,34 +76,49 @@ impl<'a> AnswerBuilder<'a> {
         let namespace = self.service.spaces.find(name).await.map_err(to_status)?;
         space::check_keys(keys).map_err(to_status)?;
 
-        // A read of one key waits for no other read, which might hang on a region without a leader.
-        if keys.len() == 1 {
-            let pairs = self.read_step(&namespace, None, keys).await?;
-            let bytes = encoded_bytes(&pairs);
-            if self.charge.try_resize(bytes * ANSWER_COPIES).is_ok() {
-                return Ok(self.into_response(ReadResponse { pairs }));
+        loop {
+            match self.try_read(&client, &namespace, keys).await? {
+                Attempt::Charged(pairs) => return Ok(self.charge.into_response(ReadResponse { pairs })),
+                Attempt::NoRoom { expected_bytes } => self.reserve(expected_bytes).await?,
             }
         }
+    }
 
-        let _turn = await_turn(keys.len().min(KEYS_PER_STEP)).await;
+    async fn try_read(
+        &mut self,
+        client: &kv::Client,
+        namespace: &Namespace,
+        keys: &[Bytes],
+    ) -> Result<Attempt, Status> {
         let mut snapshot = None;
-        if namespace.mode == Mode::Strong && keys.len() > KEYS_PER_STEP {
+        if namespace.mode == Mode::Strong && keys.len() > 1 {
             snapshot = Some(client.begin().await.map_err(|error| to_status(error.into()))?);
         }
 
         let mut pairs = Vec::new();
         let mut bytes = 0;
-        for step_keys in keys.chunks(KEYS_PER_STEP) {
-            let step_pairs = self.read_step(&namespace, snapshot.as_ref(), step_keys).await?;
+        let mut read_count = 0;
+        while read_count < keys.len() {
+            // Without a turn, a step has one key.
+            let wanted_count = MAX_TURN_VALUES.min(keys.len() - read_count);
+            let turn = if wanted_count > 1 { TURNS.take(self.turn_queue, wanted_count).await } else { None };
+            let step_keys = &keys[read_count..][..if turn.is_some() { wanted_count } else { 1 }];
+            let step = self.read_step(namespace, snapshot.as_ref(), step_keys);
+            let step_pairs = if let Some(turn) = turn { turn.run(step).await? } else { step.await? };
+            read_count += step_keys.len();
+
             bytes += encoded_bytes(&step_pairs);
             if bytes > MESSAGE_BYTES_MAX {
                 let message = format!("an answer has up to {MESSAGE_BYTES_MAX} bytes: read fewer keys at a time");
                 return Err(Status::out_of_range(message));
             }
-            self.charge(bytes).await?;
+            if !self.try_charge(bytes) {
+                let expected_bytes = (bytes * keys.len() / read_count).min(bytes * MAX_EXTRAPOLATION);
+                return Ok(Attempt::NoRoom { expected_bytes: expected_bytes.min(MESSAGE_BYTES_MAX) });
+            }
             pairs.extend(step_pairs);
         }
-        Ok(self.into_response(ReadResponse { pairs }))
+        Ok(Attempt::Charged(pairs))
     }
 
     /// Reads some keys. Several steps in a strong namespace share a `snapshot`.
@@ -136,22 +135,50 @@ impl<'a> AnswerBuilder<'a> {
         Ok(found_pairs(keys, values.map_err(to_status)?))
     }
 
-    /// Answers a CompareAndSwap that has changed nothing. It does not wait for room, because it holds the value.
-    pub fn mismatch(mut self, current: Option<Bytes>) -> Result<Response<CompareAndSwapResponse>, Status> {
-        let bytes = current.as_ref().map_or(0, Bytes::len) * ANSWER_COPIES;
-        self.charge.try_resize(bytes).map_err(|error| out_of_memory(&error))?;
-        Ok(self.into_response(CompareAndSwapResponse { swapped: false, current }))
+    /// Answers a CompareAndSwap. One that has found another value has changed nothing, so it can be repeated.
+    pub async fn swap(mut self, request: &CompareAndSwapRequest) -> Result<Response<CompareAndSwapResponse>, Status> {
+        let CompareAndSwapRequest { namespace, key, expected, value } = request;
+        loop {
+            let swap = self.service.compare_and_swap(namespace, key, expected.as_ref(), value.as_ref());
+            let Err(current) = swap.await.map_err(to_status)? else {
+                return Ok(Response::new(CompareAndSwapResponse { swapped: true, current: None }));
+            };
+
+            let bytes = current.as_ref().map_or(0, Bytes::len);
+            if self.try_charge(bytes) {
+                return Ok(self.charge.into_response(CompareAndSwapResponse { swapped: false, current }));
+            }
+            drop(current);
+            self.reserve(bytes).await?;
+        }
     }
 
     /// Answers a List.
     pub async fn list(mut self, name: &str, query: &ScanQuery) -> Result<Response<ListResponse>, Status> {
-        let value_count = if query.limit == 0 { LIST_VALUES } else { query.limit.min(LIST_VALUES) };
-        let _turn = await_turn(value_count).await;
-        let page = self.service.scan(name, query).await.map_err(to_status)?;
+        loop {
+            let answer = self.read_page(name, query).await?;
+            let bytes = encoded_bytes(&answer.pairs);
+            if self.try_charge(bytes) {
+                return Ok(self.charge.into_response(answer));
+            }
+            drop(answer);
+            self.reserve(bytes).await?;
+        }
+    }
 
+    /// Without a turn, the most that the page could take is charged in advance.
+    async fn read_page(&mut self, name: &str, query: &ScanQuery) -> Result<ListResponse, Status> {
+        let value_count = if query.limit == 0 { LIST_VALUES } else { query.limit.min(LIST_VALUES) };
+        let page = if let Some(turn) = TURNS.take(self.turn_queue, value_count).await {
+            turn.run(self.service.scan(name, query)).await
+        } else {
+            self.reserve(value_count * VALUE_BYTES_MAX).await?;
+            self.service.scan(name, query).await
+        };
+
+        let page = page.map_err(to_status)?;
         let pairs = Vec::from_iter(page.rows.into_iter().map(|(key, value)| KeyValue { key, value }));
-        self.charge(encoded_bytes(&pairs)).await?;
-        Ok(self.into_response(ListResponse { pairs, token: page.token }))
+        Ok(ListResponse { pairs, token: page.token })
     }
 }
 

@@ -27,6 +27,7 @@ mod incoming;
 mod key_text;
 pub(crate) mod known_addresses;
 mod kv_answers;
+mod kv_turns;
 pub mod links;
 pub mod protection;
 mod public_kv;

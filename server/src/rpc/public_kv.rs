@@ -32,6 +32,10 @@ const LONGEST_CALL: Duration = Duration::from_secs(20);
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
+fn caller_of<T>(request: &Request<T>) -> Result<&Arc<Caller>, Status> {
+    request.extensions().get().ok_or_else(|| Status::internal("an unknown caller"))
+}
+
 impl Services {
     fn public_kv(&self) -> Result<Core, Status> {
         self.node.public_kv().ok_or_else(|| {
@@ -39,14 +43,9 @@ impl Services {
         })
     }
 
-    fn answer_builder(&self) -> Result<AnswerBuilder<'_>, Status> {
-        Ok(AnswerBuilder::new(self.public_kv()?, self.sql_listener.message_budget()))
-    }
-
     /// Returns the privileges of a request's caller on a namespace. Certificates of admins and nodes have all of them.
     fn privileges<T>(&self, request: &Request<T>, namespace: &str) -> Result<NamespaceGrant, Status> {
-        let caller = request.extensions().get::<Arc<Caller>>().ok_or_else(|| Status::internal("an unknown caller"))?;
-        let caller = &caller.subject;
+        let caller = &caller_of(request)?.subject;
         if caller.role >= CertificateRole::Admin {
             return Ok(NamespaceGrant { select: true, update: true, ..NamespaceGrant::default() });
         }
@@ -191,9 +190,9 @@ impl PublicKv for Services {
     async fn read(&self, request: Request<ReadRequest>) -> RpcResult<ReadResponse> {
         let patience = call_timeout(request.metadata())?;
         self.authorize(&request, &request.get_ref().namespace, &[Select])?;
-        let ReadRequest { namespace, keys } = request.into_inner();
-        let answer = self.answer_builder()?;
-        answer_in_time(patience, answer.read(self.node.client(), &namespace, &keys)).await
+        let answer = AnswerBuilder::new(self.public_kv()?, caller_of(&request)?);
+        let ReadRequest { namespace, keys } = request.get_ref();
+        answer_in_time(patience, answer.read(self.node.client(), namespace, keys)).await
     }
 
     async fn write(&self, request: Request<WriteRequest>) -> RpcResult<WriteResponse> {
@@ -208,21 +207,17 @@ impl PublicKv for Services {
     async fn compare_and_swap(&self, request: Request<CompareAndSwapRequest>) -> RpcResult<CompareAndSwapResponse> {
         let patience = call_timeout(request.metadata())?;
         self.authorize(&request, &request.get_ref().namespace, &[Select, Update])?;
-        let CompareAndSwapRequest { namespace, key, expected, value } = request.into_inner();
-        let core = self.public_kv()?;
-        let swap = core.compare_and_swap(&namespace, &key, expected.as_ref(), value.as_ref());
-        match with_timeout(patience, swap).await? {
-            Ok(()) => Ok(Response::new(CompareAndSwapResponse { swapped: true, current: None })),
-            Err(current) => self.answer_builder()?.mismatch(current),
-        }
+        let answer = AnswerBuilder::new(self.public_kv()?, caller_of(&request)?);
+        answer_in_time(patience, answer.swap(request.get_ref())).await
     }
 
     async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
         let patience = call_timeout(request.metadata())?;
         self.authorize(&request, &request.get_ref().namespace, &[Select])?;
+        let caller = Arc::clone(caller_of(&request)?);
         let ListRequest { namespace, start_key, end_key, limit, reverse, keys_only, token } = request.into_inner();
         let query = ScanQuery { start: start_key, end: end_key, limit: limit as usize, reverse, keys_only, token };
-        answer_in_time(patience, self.answer_builder()?.list(&namespace, &query)).await
+        answer_in_time(patience, AnswerBuilder::new(self.public_kv()?, &caller).list(&namespace, &query)).await
     }
 }
 

@@ -107,6 +107,18 @@ impl MemoryCharge {
         self.grow_to(bytes).map_err(|shortage| shortage.refuse(&self.group))
     }
 
+    /// Like [`Self::try_resize`], for a caller that may try again: it counts as no refusal. Returns whether it had room.
+    pub fn resize_if_room(&mut self, bytes: usize) -> bool {
+        self.grow_to(bytes).is_ok()
+    }
+
+    /// Returns whether the group could take `more` bytes, and leave an eighth of its bound to other large holders. For
+    /// holders that can wait, beside those that cannot.
+    pub fn leaves_room(&self, more: usize) -> bool {
+        let bound = bound_on_node(&self.group).min(self.group.limit_bytes());
+        self.group.charged_bytes().saturating_add(more) <= Priority::Large.part_of(bound) - bound / 16 * 2
+    }
+
     /// Like [`Self::try_resize`], but waits up to 10 s for others to give memory back, if that can help.
     pub async fn resize(&mut self, bytes: usize, clock: &dyn Clock) -> SqlResult<()> {
         let mut waited = Duration::ZERO;
