@@ -281,6 +281,16 @@ def unread_flight(trial):
     trial.check_neighbour()
 
 
+def wide_flight_row(trial):
+    """The row has one value 16 times, and each becomes an Arrow array of its own."""
+    text = f"SELECT {', '.join('v' * 16)} FROM (SELECT repeat('x', 40000000) v OFFSET 0) s"
+    channel = trial.keep(Channel(trial.node.flight[0]))
+    descriptor = encode({1: COMMAND, 2: {1: STATEMENT_QUERY, 2: {1: text}}})
+    call = channel.call(f"{FLIGHT}/GetFlightInfo", descriptor, flight_login(channel))
+    trial.check_outcomes([call.status], [RESOURCE_EXHAUSTED])
+    trial.check_neighbour()
+
+
 def unfinished_flight(trial):
     channel = trial.keep(Channel(trial.node.flight[0]))
     token = flight_login(channel)
@@ -382,6 +392,7 @@ CASES = {
     "kv-unfinished-connections": unfinished_writes(connections=None),
     "kv-empty-changes": empty_changes,
     "flight-unread": unread_flight,
+    "flight-wide-row": wide_flight_row,
     "flight-unfinished": unfinished_flight,
 }
 

@@ -83,9 +83,12 @@ impl FlightSession {
             if rows.schema_ref() != &schema {
                 return Err(violation("the schema of an ingest has changed"));
             }
-            for lines in copy_lines(&rows, &targets, &settings)? {
-                self.sql.copy_data(lines?).await?;
+            let mut chunks = copy_lines(&rows, &targets, &settings)?;
+            while let Some(lines) = self.interruptibly(|| chunks.next().transpose())? {
+                self.sql.copy_data(lines).await?;
             }
+            drop(chunks);
+            drop(rows);
             batch = upload.next(self).await?;
         }
 

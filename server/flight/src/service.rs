@@ -211,7 +211,7 @@ fn receive(request: Request<Streaming<FlightData>>) -> BoxFuture<'static, Reply<
             descriptor.ok_or_else(|| status::of(violation("DoPut has no command, or no batch to carry it")))?;
         let command = command_of(descriptor)?;
 
-        let (sender, upload) = Upload::channel();
+        let (sender, upload) = Upload::channel(session.group.sibling());
         let forward = async {
             while message.is_some() && sender.send(message.take()).await.is_ok() {
                 message = messages.message().await?;

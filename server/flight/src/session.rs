@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use catalog::error::{Severity, SqlError, SqlResult, SqlState};
+use catalog::error::{Severity, SqlError, SqlResult, SqlState, outside};
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 use gateway::cancel::CancelToken;
 use interchange::Encoder;
@@ -21,7 +21,10 @@ use platform::clock::{SystemClock, panic_message};
 use prost::Message;
 use session::{RowBatch, Session, Step, TransactionStatus};
 use sql_port::{Phase, backlog::Backlog};
-use table::{memory::MemoryCharge, spill::RecordStore};
+use table::{
+    memory::{self, MemoryCharge},
+    spill::RecordStore,
+};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::Instant,
@@ -229,8 +232,8 @@ pub(super) struct FlightSession {
     /// When the running statement began.
     statement_start: Option<Instant>,
     result: Option<OpenResult>,
-    /// The parameter values for the next execution of each prepared statement, by name.
-    pub parameters: HashMap<String, Vec<Option<Bytes>>>,
+    /// The parameter values for the next execution of each prepared statement, and their charge, by name.
+    pub parameters: HashMap<String, (Vec<Option<Bytes>>, MemoryCharge)>,
     /// The id of the transaction that BeginTransaction has begun.
     pub transaction: Option<String>,
     /// The number in the latest id of a prepared statement or transaction.
@@ -282,6 +285,12 @@ impl FlightSession {
     /// Returns whether another call waits for the session.
     pub fn has_waiting_call(&self) -> bool {
         self.queue.upgrade().is_some_and(|queue| queue.capacity() == 0)
+    }
+
+    /// Runs `convert`, which a cancel or a lack of memory interrupts also while no statement runs.
+    pub fn interruptibly<T>(&self, convert: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
+        let token = self.sql.cancel_token();
+        Ok(memory::bounded(move || token.check().is_err(), || convert().map_err(outside))?)
     }
 
     fn after_panic<T>(&mut self, outcome: std::thread::Result<SqlResult<T>>) -> SqlResult<T> {

@@ -3,14 +3,14 @@
 //! A transaction belongs to the session, and every statement runs in it. Drivers send bulk ingests without the
 //! transaction's id, and go on using statements that they have prepared in an earlier one.
 
-use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{collections::HashMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use arrow_flight::{FlightData, decode::FlightRecordBatchStream, error::FlightError};
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    types::{FormatSettings, PgType},
+    types::PgType,
 };
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use interchange::{
@@ -20,6 +20,7 @@ use interchange::{
 use kv::Clock;
 use platform::clock::SystemClock;
 use session::{Field, RowBatch, TransactionStatus};
+use table::memory::{self, MemoryCharge};
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -49,10 +50,32 @@ fn is_compressed(message: &FlightData) -> bool {
     batch.is_some_and(|batch| batch.compression().is_some())
 }
 
+/// Counts the dictionaries of an upload, which its decoder keeps for the later batches.
+struct Dictionaries {
+    bytes_by_id: HashMap<i64, usize>,
+    charge: MemoryCharge,
+}
+
+impl Dictionaries {
+    /// Counts `message`, if it is a dictionary. Fails with 53200 if the node or the group has no room for it.
+    fn count(&mut self, message: &FlightData) -> SqlResult<()> {
+        let header = arrow::ipc::root_as_message(&message.data_header).ok();
+        let Some(dictionary) = header.and_then(|header| header.header_as_dictionary_batch()) else { return Ok(()) };
+
+        let bytes = self.bytes_by_id.entry(dictionary.id()).or_default();
+        let other_bytes = self.charge.bytes() - *bytes;
+        let kept_bytes = if dictionary.isDelta() { *bytes } else { 0 };
+        let new_bytes = kept_bytes + message.data_header.len() + message.data_body.len();
+        self.charge.try_resize(other_bytes + new_bytes)?;
+        *bytes = new_bytes;
+        Ok(())
+    }
+}
+
 impl Upload {
     /// Returns the sender of an upload's messages, and the upload. The sender marks the end with `None`. If it is
-    /// dropped without that, the upload fails.
-    pub fn channel() -> (mpsc::Sender<Option<FlightData>>, Upload) {
+    /// dropped without that, the upload fails. Its dictionaries count for the group of the empty `charge`.
+    pub fn channel(charge: MemoryCharge) -> (mpsc::Sender<Option<FlightData>>, Upload) {
         let (sender, receiver) = mpsc::channel::<Option<FlightData>>(1);
         let messages = futures::stream::try_unfold(receiver, |mut receiver| async move {
             let message = receiver.recv().await.ok_or_else(|| FlightError::from(Status::cancelled("")))?;
@@ -60,6 +83,12 @@ impl Upload {
                 return Err(FlightError::ProtocolError("an upload may not be compressed".to_owned()));
             }
             Ok(message.map(|message| (message, receiver)))
+        });
+
+        let mut dictionaries = Dictionaries { bytes_by_id: HashMap::new(), charge };
+        let messages = messages.and_then(move |message| {
+            let counted = dictionaries.count(&message).map_err(|error| FlightError::ExternalError(Box::new(error)));
+            std::future::ready(counted.map(|()| message))
         });
 
         // A message with only the command has no header.
@@ -84,6 +113,7 @@ impl Upload {
 
         batch.map_err(|_| violation("its Arrow data contradicts itself"))?.map_err(|error| match error {
             FlightError::Tonic(_) => SqlError::canceled(),
+            FlightError::ExternalError(error) => error.downcast().map_or_else(violation, |refusal| *refusal),
             other => violation(other),
         })
     }
@@ -187,7 +217,7 @@ impl FlightSession {
     /// Starts a statement of any kind. Its parameter values are used up, so that no later execution gets them by mistake.
     pub async fn query(&mut self, statement: Statement) -> SqlResult<(SchemaRef, ResultStream)> {
         let name = self.resolve(statement).await?;
-        let values = self.parameters.remove(&name).unwrap_or_default();
+        let values = self.parameters.remove(&name).map(|(values, _)| values).unwrap_or_default();
 
         // Arrow cannot hold every value. So a write commits only after all its rows have been encoded.
         let description = self.sql.describe_statement(&name).boxed().await?;
@@ -214,14 +244,26 @@ impl FlightSession {
         self.parameters.remove(&name);
         while let Some(batch) = upload.next(self).await? {
             for row in 0..batch.num_rows() {
-                if values.replace(row_of(&batch, row, &targets, self.sql.format_settings())?).is_some() {
+                if values.replace(self.row_of(&batch, row, &targets)?).is_some() {
                     return Err(SqlError::unsupported("a query with several rows of parameters"));
                 }
             }
         }
 
-        self.parameters.extend(values.map(|values| (name, values)));
+        let Some(values) = values else { return Ok(()) };
+        let mut charge = memory::kept_charge();
+        charge.try_resize(size_of_val(&values[..]) + values.iter().flatten().map(Bytes::len).sum::<usize>())?;
+        self.parameters.insert(name, (values, charge));
         Ok(())
+    }
+
+    fn row_of(&self, batch: &RecordBatch, row: usize, targets: &[Target]) -> SqlResult<Vec<Option<Bytes>>> {
+        if batch.num_columns() != targets.len() {
+            let given = batch.num_columns();
+            let needed = targets.len();
+            return Err(violation(format!("it supplies {given} parameters, but the statement requires {needed}")));
+        }
+        self.interruptibly(|| parameters(batch, row, targets, self.sql.format_settings()))
     }
 
     /// Runs a statement once for each row of parameters, all in one transaction. Returns the sum of the row counts.
@@ -237,7 +279,7 @@ impl FlightSession {
         let mut has_run = false;
         while let Some(batch) = upload.next(self).await? {
             for row in 0..batch.num_rows() {
-                let values = row_of(&batch, row, &targets, self.sql.format_settings())?;
+                let values = self.row_of(&batch, row, &targets)?;
                 count += self.count_rows(&name, values, false).await?;
                 has_run = true;
             }
@@ -297,18 +339,4 @@ impl FlightSession {
 /// Returns the name under which the session knows the prepared statement with this handle.
 fn prepared_name(handle: &[u8]) -> String {
     format!("{NAME_PREFIX}{}", String::from_utf8_lossy(handle))
-}
-
-fn row_of(
-    batch: &RecordBatch,
-    row: usize,
-    targets: &[Target],
-    settings: &FormatSettings,
-) -> SqlResult<Vec<Option<Bytes>>> {
-    if batch.num_columns() != targets.len() {
-        let given = batch.num_columns();
-        let needed = targets.len();
-        return Err(violation(format!("it supplies {given} parameters, but the statement requires {needed}")));
-    }
-    parameters(batch, row, targets, settings)
 }

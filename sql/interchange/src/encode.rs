@@ -39,6 +39,8 @@ use catalog::{
 };
 use pg::{SessionSnapshot, Value, oid, types};
 
+use crate::room::OutputSize;
+
 /// The key of the field metadata that names an Arrow extension type.
 pub(crate) const EXTENSION_KEY: &str = "ARROW:extension:name";
 /// The key of the field metadata that has the parameters of its extension type.
@@ -113,7 +115,7 @@ impl Encoder {
     }
 
     /// Converts `rows` rows, as a portal returns them in binary format. `datum` gets a row's and a column's index.
-    /// Fails with 0A000 for a value that Arrow cannot hold.
+    /// Fails with 0A000 for a value that Arrow cannot hold, and with 53200 if the node has no room for the batch.
     pub fn encode_rows(&self, rows: usize, datum: impl Fn(usize, usize) -> SqlResult<Datum>) -> SqlResult<RecordBatch> {
         self.batch(rows, |at, field| self.of_datums((0..rows).map(|row| datum(row, at)), self.types[at], field))
     }
@@ -136,7 +138,7 @@ impl Encoder {
                         let micros = micros.unary::<_, TimestampMicrosecondType>(|micros| micros.max(-i64::MAX));
                         Arc::new(micros.with_data_type(field.data_type().clone()))
                     }
-                    PgType::Bpchar if let Some(width) = form.max_characters() => padded(column.as_string(), width),
+                    PgType::Bpchar if let Some(width) = form.max_characters() => padded(column.as_string(), width)?,
                     _ => Arc::clone(column),
                 });
             }
@@ -150,10 +152,14 @@ impl Encoder {
     }
 
     fn batch(&self, rows: usize, column: impl Fn(usize, &Field) -> SqlResult<ArrayRef>) -> SqlResult<RecordBatch> {
-        let named = |(at, field): (usize, &FieldRef)| {
-            column(at, field).map_err(|error| error.with_place(format!("column \"{}\"", field.name())))
-        };
-        let columns = self.schema.fields().iter().enumerate().map(named).collect::<SqlResult<_>>()?;
+        let mut size = OutputSize::default();
+        let mut columns = Vec::with_capacity(self.types.len());
+        for (at, field) in self.schema.fields().iter().enumerate() {
+            let array = column(at, field).map_err(|error| error.with_place(format!("column \"{}\"", field.name())))?;
+            size.add(array.to_data().get_slice_memory_size().map_err(internal_error)?)?;
+            columns.push(array);
+        }
+
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options).map_err(internal_error)
     }
@@ -164,8 +170,14 @@ impl Encoder {
         of: ColumnType,
         field: &Field,
     ) -> SqlResult<ArrayRef> {
+        let mut size = OutputSize::default();
         if field.data_type() != &DataType::Utf8 {
-            let values = datums.map(|datum| values::value(&datum?, of)).collect::<SqlResult<_>>()?;
+            let mut values = Vec::with_capacity(datums.size_hint().0);
+            for datum in datums {
+                let datum = datum?;
+                size.add(datum.heap_bytes())?;
+                values.push(values::value(&datum, of)?);
+            }
             return self.of_values(values, of.pg_type.oid(), field.data_type());
         }
 
@@ -173,14 +185,18 @@ impl Encoder {
         let mut scratch = String::new();
         for datum in datums {
             match datum? {
-                Datum::Null => builder.append_null(),
-                Datum::Other(bytes) if !of.pg_type.is_shown() => builder.append_value(self.opaque_text(&bytes, of)?),
+                Datum::Null => {
+                    builder.append_null();
+                    continue;
+                }
+                Datum::Other(bytes) if !of.pg_type.is_shown() => scratch = self.opaque_text(&bytes, of)?,
                 datum => {
                     scratch.clear();
                     text::format(&datum, of, &self.settings.0, &mut scratch);
-                    builder.append_value(&scratch);
                 }
             }
+            size.add(scratch.len())?;
+            builder.append_value(&scratch);
         }
         Ok(Arc::new(builder.finish()))
     }
@@ -236,8 +252,14 @@ impl Encoder {
             }
             DataType::List(element) => self.of_arrays(values, types::element_type(type_oid), element),
             _ => {
-                let texts = values.iter().map(|value| pg::io::output(type_oid, value, &self.settings.1));
-                Ok(Arc::new(texts.collect::<Result<StringArray, _>>()?))
+                let mut size = OutputSize::default();
+                let mut builder = StringBuilder::new();
+                for value in &values {
+                    let text = pg::io::output(type_oid, value, &self.settings.1)?;
+                    size.add(text.as_ref().map_or(0, String::len))?;
+                    builder.append_option(text);
+                }
+                Ok(Arc::new(builder.finish()))
             }
         }
     }
@@ -275,7 +297,8 @@ fn primitive<T: ArrowPrimitiveType>(
 }
 
 /// Restores the trailing blanks of `character(width)`, which the columnar engine leaves out.
-fn padded(texts: &StringArray, width: u32) -> ArrayRef {
+fn padded(texts: &StringArray, width: u32) -> SqlResult<ArrayRef> {
+    let mut size = OutputSize::default();
     let mut builder = StringBuilder::new();
     let mut scratch = String::new();
     for text in texts {
@@ -286,9 +309,10 @@ fn padded(texts: &StringArray, width: u32) -> ArrayRef {
 
         text.clone_into(&mut scratch);
         scratch.extend(std::iter::repeat_n(' ', (width as usize).saturating_sub(text.chars().count())));
+        size.add(scratch.len())?;
         builder.append_value(&scratch);
     }
-    Arc::new(builder.finish())
+    Ok(Arc::new(builder.finish()))
 }
 
 fn mantissa(number: &pg::Numeric, precision: u8, scale: i8) -> SqlResult<i128> {

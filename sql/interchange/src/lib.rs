@@ -19,6 +19,7 @@ mod folder;
 mod import;
 mod location;
 mod parquet_file;
+mod room;
 #[cfg(test)]
 mod tests;
 

@@ -33,6 +33,7 @@ use self::{
     annotation::{Annotation, srid_of},
     target::TypeClass,
 };
+use crate::room::OutputSize;
 
 /// The approximate size of the chunks that [`copy_lines`] returns, in bytes.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -75,8 +76,8 @@ fn element_field(data_type: &DataType) -> Option<&Field> {
 /// Returns the rows of a batch in COPY's text format, in chunks of whole lines. `targets` has one entry for each column,
 /// and `settings` are those of the session.
 ///
-/// Fails, or a chunk does: with 0A000 for an unknown Arrow type, with 42804 for one that its target does not take, and
-/// with class 22 for a value that no SQL type has.
+/// Fails, or a chunk does: with 0A000 for an unknown Arrow type, with 42804 for one that its target does not take,
+/// with class 22 for a value that no SQL type has, and like [`pg::interrupt::step`].
 pub fn copy_lines<'a>(
     batch: &'a RecordBatch,
     targets: &'a [Target],
@@ -199,6 +200,8 @@ struct Formatter {
     /// The default settings with the session's zone, for the types that keep only the local part of a timestamp.
     local_settings: FormatSettings,
     columns: Vec<(Target, TextFormat)>,
+    /// The size of the current row's text.
+    row_size: OutputSize,
 }
 
 /// Returns the value of a partition for a column of the type `target`. An instant, such as `2026-03-03 23:00:00Z`, is
@@ -241,10 +244,14 @@ impl Formatter {
             default_settings: FormatSettings::default(),
             local_settings: FormatSettings { time_zone: settings.time_zone.clone(), ..FormatSettings::default() },
             columns,
+            row_size: OutputSize::default(),
         })
     }
 
     fn cell(&mut self, batch: &RecordBatch, row: usize, column: usize) -> SqlResult<Option<&str>> {
+        if column == 0 {
+            self.row_size = OutputSize::default();
+        }
         let Some((array, row)) = resolve(batch.column(column), row) else { return Ok(None) };
         self.out.clear();
         let (target, text_format) = self.columns[column];
@@ -256,7 +263,10 @@ impl Formatter {
             }
             None => self.cast(array, row, target, text_format),
         };
-        written.map(|()| Some(&*self.out)).map_err(|error| in_column(error, batch.schema_ref().field(column)))
+        written.map_err(|error| in_column(error, batch.schema_ref().field(column)))?;
+
+        self.row_size.add(self.out.len())?;
+        Ok(Some(&self.out))
     }
 
     /// Writes a value for `target`, or for one of its elements. Fails with 42804 if its text would mean something else.
@@ -297,6 +307,7 @@ impl Formatter {
                 self.out.push(',');
             }
             item(self, at)?;
+            pg::interrupt::step(1)?;
             if self.out.len() > MAX_TEXT_BYTES {
                 let message = format!("a nested value has more than {MAX_TEXT_BYTES} bytes");
                 return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
