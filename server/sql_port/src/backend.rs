@@ -5,7 +5,7 @@
 //! `pgwire`'s types for them would cost an allocation and a copy per row.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use catalog::error::{Report, Severity};
+use catalog::error::{Report, Severity, cut_field};
 use pgwire::messages::{
     Message,
     copy::{CopyInResponse, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA},
@@ -85,7 +85,7 @@ impl Backend<'_> {
         ];
         let present_fields =
             fields.into_iter().filter_map(|(field, value)| Some((field, value.filter(|v| !v.is_empty())?)));
-        let fields = present_fields.map(|(field, value)| (field, replace_nul_bytes(value))).collect();
+        let fields = present_fields.map(|(field, value)| (field, replace_nul_bytes(cut_field(value)))).collect();
 
         match report.severity {
             Severity::Error | Severity::Fatal => self.message(ErrorResponse::new(fields)),

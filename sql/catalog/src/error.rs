@@ -267,6 +267,14 @@ pub struct ErrorObject {
     pub constraint: Option<String>,
 }
 
+/// A report can quote a value of any length. It is copied several times on its way, and no lack of memory may fail that.
+const MAX_FIELD_BYTES: usize = 1 << 20;
+
+/// Returns as much of `text` as one field of a report may have: 1 MiB.
+pub fn cut_field(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_FIELD_BYTES)]
+}
+
 /// A report for the client: an error, or a notice (see [`Severity`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlError(Box<Report>);
@@ -353,10 +361,15 @@ pub type SqlResult<T> = Result<T, SqlError>;
 impl SqlError {
     /// Creates a report of severity ERROR with this code and message.
     pub fn new(sqlstate: SqlState, message: impl Into<String>) -> Self {
+        let mut message = message.into();
+        if message.len() > MAX_FIELD_BYTES {
+            message = cut_field(&message).to_owned();
+        }
+
         SqlError(Box::new(Report {
             severity: Severity::Error,
             sqlstate,
-            message: message.into(),
+            message,
             detail: None,
             redaction: None,
             hint: None,
