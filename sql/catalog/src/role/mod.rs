@@ -17,6 +17,7 @@ use std::{collections::BTreeSet, fmt, sync::LazyLock};
 use bytes::Bytes;
 use prost::Message;
 
+pub use self::records::MAX_RECORD_BYTES;
 use self::records::RoleRecords;
 
 /// The role that every cluster has; it is always a superuser.

@@ -23,6 +23,11 @@ use crate::{
     shared_map::{SharedMap, SharedMultimap},
 };
 
+/// The most bytes that DDL may give a role with its comment, or one set of defaults, which each new session copies.
+pub const MAX_RECORD_BYTES: usize = 256 << 10;
+/// The memory of a record without its texts, with its entries in the maps.
+const RECORD_OVERHEAD_BYTES: usize = 400;
+
 /// The key of a record of [`Roles`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RoleKey {
@@ -104,6 +109,16 @@ pub(crate) struct RoleRecord {
     extension_file: Option<ExtensionFile>,
 }
 
+impl RoleRecord {
+    fn memory_bytes(&self) -> usize {
+        RECORD_OVERHEAD_BYTES + 2 * self.encoded_len()
+    }
+
+    fn excess_bytes(&self) -> usize {
+        if self.extension_file.is_some() { 0 } else { self.encoded_len().saturating_sub(MAX_RECORD_BYTES) }
+    }
+}
+
 /// Omits the secret, which must not appear in logs.
 impl fmt::Debug for RoleRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -128,6 +143,8 @@ pub(super) struct RoleRecords {
     trust_ending_count: usize,
     /// The number of roles that are [lasting administrators](is_lasting_administrator).
     administrator_count: usize,
+    memory_bytes: usize,
+    excess_bytes: usize,
     names: Arc<OnceLock<RoleNames>>,
     edited_keys: SharedMap<RoleKey, ()>,
     dropped_roles: SharedMap<u32, ()>,
@@ -146,6 +163,8 @@ impl Default for RoleRecords {
             password_count: 0,
             trust_ending_count: 0,
             administrator_count: 0,
+            memory_bytes: 0,
+            excess_bytes: 0,
             names: Arc::default(),
             edited_keys: SharedMap::default(),
             dropped_roles: SharedMap::default(),
@@ -186,9 +205,13 @@ impl RoleRecords {
         }
 
         if let Some(old) = old {
+            self.memory_bytes -= old.memory_bytes();
+            self.excess_bytes -= old.excess_bytes();
             self.unindex(key, &old);
         }
         if let Some(record) = record {
+            self.memory_bytes += record.memory_bytes();
+            self.excess_bytes += record.excess_bytes();
             self.index(key, &record);
             self.by_key.insert(key, record);
         }
@@ -416,6 +439,16 @@ impl Roles {
         self.records.dropped_roles.keys().copied()
     }
 
+    /// Estimates the memory of all roles, memberships, defaults and extension files, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.records.memory_bytes
+    }
+
+    /// Returns by how many bytes all records together exceed [`MAX_RECORD_BYTES`].
+    pub fn excess_bytes(&self) -> usize {
+        self.records.excess_bytes
+    }
+
     pub(super) fn edit(&mut self, key: RoleKey, record: Option<Arc<RoleRecord>>) {
         if self.record(key) == record.as_ref() {
             return;
@@ -470,6 +503,17 @@ mod tests {
             roles.apply(key, value.map(|value| Arc::new(record_of(&value).unwrap())));
         }
         roles
+    }
+
+    #[test]
+    fn a_record_counts_until_it_is_removed() {
+        let mut roles = Roles::default();
+        let empty_bytes = roles.memory_bytes();
+        roles.put(Role { oid: 20_000, comment: Some("x".repeat(MAX_RECORD_BYTES)), ..Role::default() });
+        assert!(roles.memory_bytes() > empty_bytes + MAX_RECORD_BYTES && roles.excess_bytes() > 0);
+
+        roles.remove(20_000);
+        assert_eq!((roles.memory_bytes(), roles.excess_bytes()), (empty_bytes, 0));
     }
 
     #[test]

@@ -1,14 +1,23 @@
-//! Refuses DDL that makes a database's catalog too large for its resource group or for the node.
+//! Refuses DDL that makes a database's catalog too large for its resource group or for the node, and bounds what
+//! all databases share: roles, their defaults, and the comments on roles and databases.
 
-use catalog::{CatalogSnapshot, descriptor::TEMPORARY, error::SqlResult};
+use catalog::{
+    CatalogSnapshot, Database,
+    descriptor::TEMPORARY,
+    error::{SqlError, SqlResult, SqlState},
+    role::MAX_RECORD_BYTES,
+};
 use ddl::PendingDdl;
-use table::memory::KeptMemory;
+use table::memory::{self, KeptMemory};
 
 use crate::session::Session;
 
 /// DDL that leaves a catalog as large as it was still needs room if its new versions have this many bytes, because
 /// others may hold the old ones.
 const LARGE_REPLACEMENT_BYTES: usize = 256 << 10;
+/// The roles may take the process's limit divided by this. The last quarter of that is kept for short records.
+const ROLES_DIVISOR: usize = 8;
+const SHORT_RECORD_BYTES: usize = 2 << 10;
 
 /// The size of a transaction's catalog before a statement, in bytes.
 #[derive(Clone, Copy)]
@@ -26,6 +35,30 @@ impl CatalogSize {
         let replaces_much = self.bytes_of_all_versions >= before.bytes_of_all_versions + LARGE_REPLACEMENT_BYTES;
         self.bytes > before.bytes || (self.bytes == before.bytes && replaces_much)
     }
+}
+
+/// Checks the records that every node holds at all times. Fails with 54000 if the statement has made one of them too
+/// long, and with 53200 if it has made the roles too large for this node.
+pub(super) fn check_shared_records(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
+    let roles = pending.catalog.roles();
+    let comment_bytes = |database: &Option<Database>| Some(database.as_ref()?.comment.as_ref()?.len());
+    let has_long_comment = pending.changes.databases.values().any(|change| {
+        comment_bytes(&change.after).unwrap_or(0) > comment_bytes(&change.before).unwrap_or(0).max(MAX_RECORD_BYTES)
+    });
+    if has_long_comment || roles.excess_bytes() > before.roles().excess_bytes() {
+        let message = format!("the comment or the settings of a role or database exceed {MAX_RECORD_BYTES} bytes");
+        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+
+    let grown_bytes = roles.memory_bytes().saturating_sub(before.roles().memory_bytes());
+    let share = memory::meter().map_or(usize::MAX, |meter| meter.limit_bytes() / ROLES_DIVISOR);
+    let bound = if grown_bytes <= SHORT_RECORD_BYTES { share } else { share / 4 * 3 };
+    if grown_bytes > 0 && roles.memory_bytes() > bound {
+        return Err(memory::out_of_memory()
+            .with_detail("The roles, with their memberships, comments and settings, would exceed their share.")
+            .with_hint("Drop roles, or start the nodes with a higher --memory."));
+    }
+    Ok(())
 }
 
 impl Session {

@@ -28,7 +28,9 @@ use futures::{FutureExt, future::BoxFuture};
 use table::write::Isolation;
 
 use super::{
-    access::apply_access_control_change, catalog_memory::CatalogSize, subscription::apply_subscription_change,
+    access::apply_access_control_change,
+    catalog_memory::{CatalogSize, check_shared_records},
+    subscription::apply_subscription_change,
 };
 use crate::session::transaction::FirstSnapshot;
 use crate::session::{
@@ -283,6 +285,7 @@ impl Session {
         let checked = applied.and_then(|tag| {
             ddl::table::typed_table::check_types(&before, &pending)?;
             object::check_changed(&before, &pending)?;
+            check_shared_records(&before, &pending)?;
             self.check_catalog_memory(size_before, &pending, tag)?;
             Ok(tag)
         });
