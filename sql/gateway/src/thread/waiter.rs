@@ -14,7 +14,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult};
 use futures::{future::BoxFuture, task::AtomicWaker};
 use parking_lot::{Condvar, Mutex};
-use table::memory::{self, thread_bytes};
+use table::memory::{self, MemoryPressure, thread_bytes};
 
 use super::admission::{end_slice, reset_usage};
 
@@ -29,7 +29,7 @@ const MAX_UNUSED_ROUNDS_WITH_FUNCTIONS: u32 = 1000;
 const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Each time a session needs a new thread, its idle timeout doubles, at most this many times.
 const MAX_DOUBLINGS: u32 = 6;
-/// The idle time after which a session's thread ends if it has cached compiled user functions.
+/// The idle time after which a session's thread ends if it has cached compiled user functions, unless memory is short.
 const IDLE_TIMEOUT_WITH_FUNCTIONS: Duration = Duration::from_secs(60);
 
 /// If a session's thread has grown by this many bytes, its cache of compiled user functions is cleared. That cache has
@@ -129,19 +129,23 @@ impl ThreadChannel {
                 return None;
             }
 
-            let unused = UNUSED_ROUNDS.get();
-            if !is_thread_needed() || !self.park(wakeups, (unused > 0).then(|| self.idle_timeout())) {
+            if !is_thread_needed() || !self.await_wakeup(wakeups) {
                 break;
             }
         }
         Some(job)
     }
 
-    fn idle_timeout(&self) -> Duration {
-        match pg::user_function_calls() {
-            0 => FIRST_IDLE_TIMEOUT * (1 << self.predecessors.min(MAX_DOUBLINGS)),
-            _ => IDLE_TIMEOUT_WITH_FUNCTIONS,
+    /// Blocks until the wake-up count differs from `wakeups`. Returns `false` if the thread has been idle for too long.
+    fn await_wakeup(&self, wakeups: u64) -> bool {
+        let idle_timeout = FIRST_IDLE_TIMEOUT * (1 << self.predecessors.min(MAX_DOUBLINGS));
+        if self.park(wakeups, (UNUSED_ROUNDS.get() > 0).then_some(idle_timeout)) {
+            return true;
         }
+
+        // No group is charged for a thread's stack and allocator caches, and hundreds of them would fill a small node.
+        let is_memory_short = || memory::meter().is_some_and(|meter| meter.pressure(0).0 == MemoryPressure::Critical);
+        pg::user_function_calls() > 0 && !is_memory_short() && self.park(wakeups, Some(IDLE_TIMEOUT_WITH_FUNCTIONS))
     }
 
     /// Blocks until the wake-up count differs from `wakeups`. Returns `false` on a timeout.
