@@ -22,9 +22,6 @@ use tokio::sync::Notify;
 
 use crate::config::GatewayConfig;
 
-/// Polling interval of a statement that waits for memory.
-const MEMORY_POLL: Duration = Duration::from_millis(20);
-
 /// Cancels a session's running statement. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct CancelToken(Arc<CancelState>);
@@ -115,7 +112,7 @@ impl StatementGuard {
         Box::pin(async move {
             let _wait = cancel.report_wait(AdmissionWait::Memory);
             while !cancel.memory().request(more, clock.now().0)? {
-                clock.sleep(MEMORY_POLL).await;
+                clock.sleep(cancel.memory().retry_pause()).await;
             }
             Ok(())
         })

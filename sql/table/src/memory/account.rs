@@ -19,6 +19,7 @@ use super::{
     ANNOUNCED_BYTES, CHARGED_USAGE, GroupMemory, METER, Meter, STEP_BYTES, SessionMemory, ThreadUsage, UNSEEN_GROWTH,
     charge::{Priority, bound_on_node},
     out_of_memory, process,
+    promises::Promises,
     queue::MemoryQueue,
 };
 
@@ -29,8 +30,24 @@ const LARGE_BYTES: i64 = 2 * STEP_BYTES;
 /// How far a session may grow while the process is short of memory, in bytes. That suffices for the pages of scans and
 /// the rows in flight, so a statement that streams or spills can finish. `process` bounds all sessions together.
 const OVERDRAFT_BYTES: i64 = 32 << 20;
+/// A grant of at least this many bytes is recorded as a promise.
+const PROMISED_FROM_BYTES: usize = 1 << 20;
+/// A waiting statement asks again after this long for each place that it has in the queue, because asking measures the
+/// process. The longest pause is well below the time after which the queue forgets a waiter.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 static QUEUE: Mutex<MemoryQueue> = Mutex::new(MemoryQueue::new());
+static PROMISES: Mutex<Promises> = Mutex::new(Promises::new());
+
+/// Returns the number in `slot`. If that is 0, it first stores one that no other statement has.
+fn draw_number(slot: &AtomicU64) -> u64 {
+    static NUMBERS: AtomicU64 = AtomicU64::new(1);
+    if slot.load(Relaxed) == 0 {
+        slot.store(NUMBERS.fetch_add(1, Relaxed), Relaxed);
+    }
+    slot.load(Relaxed)
+}
 
 thread_local! {
     /// On a session's own thread: the top of its stack when its account was last charged.
@@ -67,6 +84,8 @@ pub struct Account {
     overdraft_bytes: AtomicI64,
     /// The statement's number in the memory admission queue; 0 while the statement uses little memory.
     queue_number: AtomicU64,
+    /// The statement's number among the promises; 0 until it gets one.
+    promise_number: AtomicU64,
     /// The session whose resource group's limit applies, if any.
     session: Option<Arc<SessionMemory>>,
     /// Bytes with which that group is charged for the transaction.
@@ -248,7 +267,7 @@ impl Account {
 
     fn charge_group(&self, bytes: u64) {
         let Some(group) = self.group() else { return };
-        let unqueued = if bytes < LARGE_BYTES as u64 { bytes } else { self.resting_bytes.load(Relaxed).min(bytes) };
+        let unqueued = self.resting_bytes.load(Relaxed).max(LARGE_BYTES as u64).min(bytes);
         group.resize_transaction(self.group_bytes.swap(bytes, Relaxed), bytes);
         group.resize_unqueued(self.unqueued_bytes.swap(unqueued, Relaxed), unqueued);
     }
@@ -314,10 +333,10 @@ impl Account {
         self.unrequested_bytes.load(Relaxed).saturating_add_unsigned(more as u64) >= LARGE_BYTES
     }
 
-    /// Returns whether the statement may allocate `more` bytes. After false, the caller waits some milliseconds and
-    /// retries. `now` comes from a monotonic clock. Fails with 53200 if waiting would not help.
+    /// Returns whether the statement may allocate `more` bytes. After false, the caller waits for
+    /// [`Account::retry_pause`] and retries.
+    /// `now` comes from a monotonic clock. Fails with 53200 if waiting would not help.
     pub fn request(&self, more: usize, now: Duration) -> SqlResult<bool> {
-        static NUMBERS: AtomicU64 = AtomicU64::new(1);
         let Some(meter) = METER.get() else { return Ok(self.record_grant(true)) };
 
         self.check_group_limit(*meter, more)?;
@@ -325,21 +344,24 @@ impl Account {
             return Err(error);
         }
 
-        if self.queue_number.load(Relaxed) == 0 {
-            if !self.is_large(more) && self.has_room_for(more) {
-                return Ok(self.record_grant(false));
+        let is_large = self.is_large(more);
+        let is_small = !is_large && self.queue_number.load(Relaxed) == 0;
+        if (is_small || self.is_in_modest_group(*meter, more, now)) && self.has_room_for(more) {
+            if let number @ 1.. = self.queue_number.load(Relaxed) {
+                QUEUE.lock().stop_waiting(number);
             }
-            self.queue_number.store(NUMBERS.fetch_add(1, Relaxed), Relaxed);
+            return Ok(self.promise(*meter, more, now) && self.record_grant(is_large));
         }
 
-        let number = self.queue_number.load(Relaxed);
-        let pressure = meter.pressure(more);
+        let number = draw_number(&self.queue_number);
+        let promised_bytes = PROMISES.lock().bytes_of_others(self.promise_number.load(Relaxed), now);
+        let pressure = meter.pressure(more.saturating_add(promised_bytes));
         if !QUEUE.lock().admits(number, pressure, now) {
             return Ok(false);
         }
 
-        if self.has_room_for(more) {
-            return Ok(self.record_grant(true));
+        if self.leaves_room_for_others(*meter, more) && self.has_room_for(more) {
+            return Ok(self.promise(*meter, more, now) && self.record_grant(true));
         }
         if !QUEUE.lock().waits_at_limit(number, now) {
             return Err(out_of_memory());
@@ -348,6 +370,54 @@ impl Account {
             group.evict_largest_group(more, now);
         }
         Ok(false)
+    }
+
+    /// Returns how long to wait after [`Account::request`] has returned false.
+    pub fn retry_pause(&self) -> Duration {
+        let waiters_ahead = QUEUE.lock().waiters_ahead(self.queue_number.load(Relaxed));
+        (RETRY_PAUSE * (waiters_ahead as u32 + 1)).min(MAX_RETRY_PAUSE)
+    }
+
+    /// Returns whether the group's transactions need so little, with `more` bytes, that they pass the queue. Otherwise
+    /// one long value would wait behind all statements of a greedy group.
+    fn is_in_modest_group(&self, meter: &dyn Meter, more: usize, now: Duration) -> bool {
+        let Some(group) = self.group() else { return false };
+        let promised_bytes = PROMISES.lock().bytes_of_group(self.group_address(), now);
+        group.transaction_bytes().saturating_add(promised_bytes).saturating_add(more) <= meter.limit_bytes() / 8
+    }
+
+    fn group_address(&self) -> usize {
+        self.group().map_or(0, |group| std::ptr::from_ref(group).addr())
+    }
+
+    /// One statement may fill the process. But if other transactions of its group already hold much, it must leave room
+    /// for the messages of other groups, which cannot wait.
+    fn leaves_room_for_others(&self, meter: &dyn Meter, more: usize) -> bool {
+        let group_bytes = self.group().map_or(0, GroupMemory::transaction_bytes);
+        let bytes_of_others = group_bytes.saturating_sub(self.group_bytes.load(Relaxed) as usize);
+        let fits = || meter.pressure(0).1.saturating_add(more) <= meter.limit_bytes() / 4 * 3;
+        if bytes_of_others <= meter.limit_bytes() / 4 || more < PROMISED_FROM_BYTES || fits() {
+            return true;
+        }
+
+        meter.release_free_pages();
+        fits()
+    }
+
+    /// Records a grant of `more` bytes. Returns false if they do not fit beside what others were granted just now.
+    fn promise(&self, meter: &dyn Meter, more: usize, now: Duration) -> bool {
+        if more < PROMISED_FROM_BYTES {
+            return true;
+        }
+
+        // Recorded first, so that of two statements that ask at the same time, the second sees the first.
+        let number = draw_number(&self.promise_number);
+        let bytes_of_others = PROMISES.lock().add(number, self.group_address(), more, now);
+        let fits = bytes_of_others == 0 || !meter.lacks(more.saturating_add(bytes_of_others));
+        if !fits {
+            PROMISES.lock().withdraw(number);
+        }
+        fits
     }
 
     fn record_grant(&self, is_large: bool) -> bool {
@@ -364,6 +434,10 @@ impl Account {
         if let number @ 1.. = self.queue_number.load(Relaxed) {
             self.queue_number.store(0, Relaxed);
             QUEUE.lock().leave(number);
+        }
+        if let number @ 1.. = self.promise_number.load(Relaxed) {
+            self.promise_number.store(0, Relaxed);
+            PROMISES.lock().withdraw(number);
         }
     }
 

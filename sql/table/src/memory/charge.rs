@@ -172,6 +172,13 @@ impl MemoryCharge {
         Ok(())
     }
 
+    /// Returns whether this is a request or an answer of a group that has few of them. It ends soon, so what other
+    /// groups keep does not stop it while the process has memory.
+    fn is_guaranteed_message(&self) -> bool {
+        let message_bytes = self.group.charged_bytes().saturating_sub(self.group.kept_bytes());
+        !self.is_kept && message_bytes <= process::limit_bytes() / 16
+    }
+
     fn grow_to(&mut self, bytes: usize) -> Result<(), Shortage> {
         let before = self.bytes;
         if bytes <= before {
@@ -184,6 +191,9 @@ impl MemoryCharge {
         self.set(bytes);
         let is_small = bytes <= SMALL_BYTES;
         let mut checked = check_bounds(&self.group, self.priority(is_small));
+        if checked == Err(Shortage::Share) && self.is_guaranteed_message() {
+            checked = Ok(());
+        }
         if checked.is_ok() && !process::has_room(0, bytes - before, is_small) {
             checked = Err(Shortage::Process);
         }

@@ -88,6 +88,11 @@ impl GroupMemory {
         self.transaction_bytes.load(Relaxed) + self.charged_bytes() as u64
     }
 
+    /// Returns the memory of the group's transactions.
+    pub(super) fn transaction_bytes(&self) -> usize {
+        self.transaction_bytes.load(Relaxed) as usize
+    }
+
     /// Returns the sum of the group's [`super::MemoryCharge`]s.
     pub fn charged_bytes(&self) -> usize {
         self.message_bytes.load(Relaxed) + self.kept_bytes.load(Relaxed)
@@ -124,7 +129,7 @@ impl GroupMemory {
         self.kept_bytes.load(Relaxed).min(Priority::SmallSession.part_of(bound))
     }
 
-    /// Returns the memory of the group's small transactions, and what the others held when they last waited for their
+    /// Returns what the group's transactions took before they had to queue, or held when they last waited for their
     /// clients. Neither waiting in the queue nor an eviction frees it.
     pub(super) fn unqueued_bytes(&self) -> usize {
         self.unqueued_bytes.load(Relaxed) as usize

@@ -11,12 +11,13 @@
 //!
 //! While the process is short of memory, large statements allocate one at a time (`queue`). At its limit, the group
 //! that is furthest above its share must give way. That limit applies to the resident memory (`process`), so it also
-//! stops what nobody has counted.
+//! stops what nobody has counted. What was granted and is not yet resident makes others wait (`promises`).
 
 mod account;
 mod charge;
 mod group;
 mod process;
+mod promises;
 mod queue;
 mod session;
 

@@ -73,7 +73,7 @@ impl MemoryQueue {
 
         let level_for = match pressure {
             MemoryPressure::Low => {
-                self.waiters.retain(|(waiter, _)| *waiter != statement);
+                self.stop_waiting(statement);
                 return true;
             }
             MemoryPressure::High => LEVEL_FOR.0,
@@ -101,10 +101,20 @@ impl MemoryQueue {
         self.statements.len() > 1 && now < *permit.at_limit.get_or_insert(now) + AT_LIMIT_FOR
     }
 
+    /// Returns how many statements wait ahead of this one; 0 if it does not wait.
+    pub fn waiters_ahead(&self, statement: u64) -> usize {
+        self.waiters.iter().position(|(waiter, _)| *waiter == statement).unwrap_or(0)
+    }
+
+    /// Gives up the statement's place, because it was granted its memory without a turn.
+    pub fn stop_waiting(&mut self, statement: u64) {
+        self.waiters.retain(|(waiter, _)| *waiter != statement);
+    }
+
     /// Removes a statement that has ended.
     pub fn leave(&mut self, statement: u64) {
         self.statements.remove(&statement);
-        self.waiters.retain(|(waiter, _)| *waiter != statement);
+        self.stop_waiting(statement);
         self.permit.take_if(|permit| permit.statement == statement);
     }
 }
