@@ -34,6 +34,7 @@ use crate::{
     failure::{external, several_rows},
     memory_pool::batch_bytes,
     optimizer::{join_filters, join_order},
+    repeat_check::check_repeats,
     scan::join_filter::JoinFilter,
     state,
     step::{Purpose, StepRunner},
@@ -186,7 +187,9 @@ impl<'a> EarlySteps<'a> {
             }
         }
 
-        Ok((Expr::Literal(value.unwrap_or(null), None), self.runner.finish(step).await))
+        let value = value.unwrap_or(null);
+        check_repeats(value.size()).map_err(external)?;
+        Ok((Expr::Literal(value, None), self.runner.finish(step).await))
     }
 
     /// Runs `plan`, and returns its rows; `None` if they are too many or do not fit into memory.

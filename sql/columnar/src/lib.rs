@@ -33,6 +33,7 @@ mod physical;
 mod poll_queue;
 mod probe_slicer;
 mod query_lease;
+mod repeat_check;
 mod run;
 mod scan;
 mod scan_turns;

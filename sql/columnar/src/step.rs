@@ -35,6 +35,7 @@ use crate::{
     physical,
     poll_queue::{QueryShare, Threads},
     query_lease::QueryLease,
+    repeat_check::with_repeat_checks,
     state::{STATES, TARGET_PARTITIONS},
     subplan::Step,
 };
@@ -175,6 +176,10 @@ impl StepRunner {
             };
             coordinator.distribute(&mut step, &nodes, options).await?;
             self.has_distributed.fetch_or(!step.nodes.is_empty(), Ordering::Relaxed);
+        }
+        // A distributed plan has its checks.
+        if step.nodes.is_empty() {
+            step.physical = with_repeat_checks(step.physical)?;
         }
         Ok(step)
     }

@@ -80,7 +80,11 @@ impl Binder<'_> {
         }
 
         let native = match &expr.kind {
-            ExprKind::Const(value) => Some(BoundExpr::constant(value, expr.ty)?),
+            ExprKind::Const(value) => {
+                self.constant_bytes += pg::eval::value_bytes(value);
+                crate::repeat_check::check_repeats(self.constant_bytes)?;
+                Some(BoundExpr::constant(value, expr.ty)?)
+            }
             ExprKind::Var(var) => Some(self.bind_column(*var)?),
             ExprKind::SubColumn(at) => {
                 Some(self.subquery_columns.get(*at).cloned().ok_or_else(|| unsupported_error("this column"))?)

@@ -65,6 +65,14 @@ pub fn bind(
     session_snapshot: &Arc<SessionSnapshot>,
 ) -> SqlResult<BoundBlock> {
     let mut query = block.query.clone();
+    let mut argument_bytes = 0;
+    pg::tree::visit_exprs(&query, &mut |expr| {
+        if let ExprKind::Param(number) = expr.kind {
+            argument_bytes += arguments.get(number - 1).map_or(0, pg::eval::value_bytes);
+        }
+    });
+    table::memory::check_room(argument_bytes)?;
+
     query.each_expr_mut(0, &mut |expr, _| {
         expr.each_mut(0, &mut |expr, _| {
             if let ExprKind::Param(number) = expr.kind {
@@ -82,6 +90,7 @@ pub fn bind(
         case_operands: Default::default(),
         subquery_columns: Default::default(),
         reads_settings: false,
+        constant_bytes: 0,
         shared_queries: from::shared_queries(&query),
     };
 
@@ -110,6 +119,8 @@ struct Binder<'a> {
     subquery_columns: Vec<BoundExpr>,
     /// Whether an expression bound so far may depend on session settings; see [`BoundBlock::reads_settings`].
     reads_settings: bool,
+    /// The heap bytes of the constants so far, which DataFusion may copy into each row.
+    constant_bytes: usize,
     /// The WITH queries that are computed once for all their references.
     shared_queries: Vec<from::SharedQuery>,
 }

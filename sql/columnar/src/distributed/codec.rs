@@ -31,6 +31,7 @@ use crate::{
     physical::PropertyBarrier,
     probe_slicer::ProbeSlicer,
     query_lease::QueryLease,
+    repeat_check::RepeatCheck,
     scan::{
         exec::{KeyPart, RegionScan, ScanShape, decode_spec},
         join_filter::JoinFilter,
@@ -53,6 +54,8 @@ struct OperatorMessage {
     is_probe_slicer: bool,
     #[prost(message, optional, tag = "5")]
     barrier: Option<BarrierMessage>,
+    #[prost(bool, tag = "6")]
+    is_repeat_check: bool,
 }
 
 /// A [`PropertyBarrier`].
@@ -241,6 +244,7 @@ impl PhysicalExtensionCodec for PlanCodec {
         });
         let join_can_spill = node.downcast_ref::<JoinRunner>().map(|runner| runner.can_spill);
         let is_probe_slicer = node.is::<ProbeSlicer>();
+        let is_repeat_check = node.is::<RepeatCheck>();
         let barrier =
             node.downcast_ref::<PropertyBarrier>().map(|barrier| BarrierMessage { order: to_numbers(&barrier.order) });
 
@@ -248,6 +252,7 @@ impl PhysicalExtensionCodec for PlanCodec {
             && export.is_none()
             && join_can_spill.is_none()
             && !is_probe_slicer
+            && !is_repeat_check
             && barrier.is_none()
             && !node.is::<SubplanScan>()
         {
@@ -260,7 +265,9 @@ impl PhysicalExtensionCodec for PlanCodec {
         }
 
         let scan = scan.filter(|scan| scan.points().is_none()).map(|scan| self.encode_scan(scan)).transpose()?;
-        bytes.extend(OperatorMessage { scan, export, join_can_spill, is_probe_slicer, barrier }.encode_to_vec());
+        bytes.extend(
+            OperatorMessage { scan, export, join_can_spill, is_probe_slicer, barrier, is_repeat_check }.encode_to_vec(),
+        );
         Ok(())
     }
 
@@ -282,6 +289,7 @@ impl PhysicalExtensionCodec for PlanCodec {
                 Ok(Arc::new(JoinRunner::new(Arc::clone(input), can_spill)))
             }
             (OperatorMessage { is_probe_slicer: true, .. }, [input]) => Ok(Arc::new(ProbeSlicer(Arc::clone(input)))),
+            (OperatorMessage { is_repeat_check: true, .. }, [input]) => Ok(Arc::new(RepeatCheck(Arc::clone(input)))),
             (OperatorMessage { barrier: Some(BarrierMessage { order }), .. }, [input]) => {
                 Ok(Arc::new(PropertyBarrier::try_new(Arc::clone(input), to_positions(&order))?))
             }

@@ -53,6 +53,7 @@ use crate::{
     failure::external,
     memory_pool::context_of,
     probe_slicer::with_probe_slicers,
+    repeat_check::with_repeat_checks,
     scan::exec::{KeyPart, ROWS_READ, RegionScan, TABLE_LABEL},
     state::{self, STATES},
     subplan::Step,
@@ -156,7 +157,7 @@ impl Coordinator {
                     None => None,
                 });
             }
-            replace_scans(&step.physical, ordered)?
+            with_repeat_checks(replace_scans(&step.physical, ordered)?)?
         } else {
             let placed = scans.into_iter().map(|scan| scan.map(|scan| Arc::new(scan) as Plan));
             into_stages(replace_scans(&step.physical, placed.collect())?, &nodes).await?
@@ -408,7 +409,7 @@ async fn into_stages(mut plan: Plan, nodes: &Arc<[Node]>) -> Result<Plan> {
     let stages = state.query_planner().create_physical_plan(&LogicalPlan::default(), &state).await?;
 
     // The library swaps the inputs of some joins, and puts repartitions below others, which unite the slices again.
-    with_probe_slicers(stages)
+    with_repeat_checks(with_probe_slicers(stages)?)
 }
 
 /// The gateway's connections to the workers.

@@ -14,6 +14,7 @@ use crate::{
     join_runner::JoinRunner,
     physical::PropertyBarrier,
     probe_slicer::ProbeSlicer,
+    repeat_check::RepeatCheck,
     scan::exec::ROWS_READ,
     subplan::{Step, SubplanScan},
 };
@@ -53,6 +54,7 @@ fn describe_operator(
         && (node.is::<CooperativeExec>()
             || node.is::<JoinRunner>()
             || node.is::<ProbeSlicer>()
+            || node.is::<RepeatCheck>()
             || node.is::<PropertyBarrier>())
     {
         let operator = describe_operator(input, step, estimates, has_run);
