@@ -91,21 +91,25 @@ impl Executor {
         // Forget the cached session settings: other statements may have changed them between two rows of a cursor.
         self.state.constant_subexpression_cache.forget_settings();
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
-        if let Some(root) = &mut self.backward_scannable_root {
-            return root.step(direction, self.requested_rows.unwrap_or_default(), &mut execution);
-        }
-
-        if direction == Direction::Backward {
+        let has_row = if let Some(root) = &mut self.backward_scannable_root {
+            root.step(direction, self.requested_rows.unwrap_or_default(), &mut execution)?
+        } else if direction == Direction::Backward {
             return Err(forward_only());
-        }
+        } else {
+            if let Some(demand) = self.requested_rows.take() {
+                self.root.rescan(demand);
+            }
+            match (&self.active_engine, &*self.plan.root.kind) {
+                (ActiveEngine::RowPlan, NodeKind::Columnar(scan)) => self.root.next(&scan.row_plan, &mut execution)?,
+                _ => self.root.next(&self.plan.root, &mut execution)?,
+            }
+        };
 
-        if let Some(demand) = self.requested_rows.take() {
-            self.root.rescan(demand);
+        // The caller copies the row.
+        if has_row {
+            execution.reserve_copy(&self.plan.output)?;
         }
-        match (&self.active_engine, &*self.plan.root.kind) {
-            (ActiveEngine::RowPlan, NodeKind::Columnar(scan)) => self.root.next(&scan.row_plan, &mut execution),
-            _ => self.root.next(&self.plan.root, &mut execution),
-        }
+        Ok(has_row)
     }
 
     /// Starts an executor whose caller prefers Arrow batches to rows. That works if the whole plan is one columnar

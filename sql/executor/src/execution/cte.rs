@@ -74,7 +74,7 @@ impl Execution<'_> {
 
                 // Store the row for all readers. The next iteration reads it back, which advances `position`.
                 state.row_buffer.clear();
-                execution.serialize(&plan.output, &mut state.row_buffer);
+                execution.write_row(&plan.output, &mut state.row_buffer)?;
                 state.stored_rows.push(&state.row_buffer)?;
             }
         })

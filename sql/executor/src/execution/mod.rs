@@ -13,6 +13,7 @@ use catalog::error::{SqlError, SqlResult};
 use pg::{
     Runtime, Value,
     eval::{self, Environment, JsonbIndex, Operand, Registers},
+    interrupt,
 };
 use planner::plan::{Branch, ColumnId, Instrumentation, Node, Plan, Scalar, SortKey, SubplanId};
 use table::{
@@ -133,6 +134,15 @@ impl Execution<'_> {
         columns.iter().map(|column| self.get(*column))
     }
 
+    /// Checks that the node has the memory to copy the registers `columns`, and returns their heap bytes. Each value
+    /// has been admitted alone, but a row may repeat a long one in all of its columns.
+    #[inline]
+    pub fn reserve_copy(&self, columns: &[ColumnId]) -> SqlResult<usize> {
+        let bytes = self.values(columns).map(eval::value_bytes).sum();
+        interrupt::allocate(bytes)?;
+        Ok(bytes)
+    }
+
     /// Stores `values` in the registers (value slots) `columns`, one each. Surplus values stay in the iterator.
     pub fn assign(&mut self, columns: &[ColumnId], values: impl IntoIterator<Item = Value>) {
         for (column, value) in columns.iter().zip(values) {
@@ -148,10 +158,11 @@ impl Execution<'_> {
 
     /// Copies the current row of an Append or set operation input to the parent node's registers (value slots)
     /// `columns`.
-    pub fn copy_from(&mut self, branch: &Branch, columns: impl IntoIterator<Item = ColumnId>) {
+    pub fn copy_from(&mut self, branch: &Branch, columns: impl IntoIterator<Item = ColumnId>) -> SqlResult<()> {
         for (from, to) in branch.columns.iter().zip(columns).filter(|(from, to)| *from != to) {
-            self.set(to, self.get(*from).clone());
+            self.set(to, eval::copy_of(self.get(*from))?);
         }
+        Ok(())
     }
 
     /// Appends a lossless encoding of the registers (value slots) `columns` to `bytes`.
@@ -159,6 +170,26 @@ impl Execution<'_> {
         for value in self.values(columns) {
             eval::serialize(value, bytes);
         }
+    }
+
+    /// Returns a function that does [`Execution::serialize`] once. Fails like [`Execution::reserve_copy`].
+    #[inline]
+    pub fn row_writer<'b>(&'b self, columns: &'b [ColumnId]) -> SqlResult<impl FnOnce(&mut Vec<u8>) + 'b> {
+        let heap_bytes = self.reserve_copy(columns)?;
+        Ok(move |bytes: &mut Vec<u8>| {
+            // A buffer that doubles on its way would need twice the memory.
+            if heap_bytes >= eval::LARGE_VALUE_BYTES {
+                bytes.reserve(heap_bytes + columns.len() * size_of::<Value>());
+            }
+            self.serialize(columns, bytes);
+        })
+    }
+
+    /// Like [`Execution::serialize`], for a whole row. Fails like [`Execution::reserve_copy`].
+    #[inline]
+    pub fn write_row(&self, columns: &[ColumnId], bytes: &mut Vec<u8>) -> SqlResult<()> {
+        self.row_writer(columns)?(bytes);
+        Ok(())
     }
 
     /// Loads the registers (value slots) `columns` from bytes that [`Execution::serialize`] wrote.
@@ -171,7 +202,9 @@ impl Execution<'_> {
     pub fn encode_key(&self, keys: &[SortKey], bytes: &mut Vec<u8>) -> SqlResult<()> {
         bytes.clear();
         for key in keys {
-            key.order.encode(self.get(key.column), self.runtime, bytes)?;
+            let value = self.get(key.column);
+            reserve_key_part(value, bytes)?;
+            key.order.encode(value, self.runtime, bytes)?;
         }
         Ok(())
     }
@@ -180,7 +213,9 @@ impl Execution<'_> {
     pub fn encode_group(&self, keys: &[SortKey], bytes: &mut Vec<u8>) -> SqlResult<()> {
         bytes.clear();
         for key in keys {
-            key.order.encode_for_equality(self.get(key.column), self.runtime, bytes)?;
+            let value = self.get(key.column);
+            reserve_key_part(value, bytes)?;
+            key.order.encode_for_equality(value, self.runtime, bytes)?;
         }
         Ok(())
     }
@@ -200,6 +235,7 @@ impl Execution<'_> {
             return Ok(false);
         }
 
+        reserve_key_part(value, bytes)?;
         order.encode(value, self.runtime, bytes)?;
         Ok(true)
     }
@@ -260,6 +296,15 @@ impl Execution<'_> {
     }
 }
 
+/// Checks that the node has the memory to append `value` to `key`, and for the copy of the key that an operator keeps.
+#[inline]
+fn reserve_key_part(value: &Value, key: &[u8]) -> pg::Result<()> {
+    match eval::value_bytes(value) {
+        bytes @ ..eval::LARGE_VALUE_BYTES => interrupt::allocate(bytes),
+        bytes => interrupt::allocate(key.len() + 2 * bytes),
+    }
+}
+
 /// Loads the registers (value slots) `columns` from serialized `bytes`. Unlike [`Execution::deserialize`] it does not
 /// borrow the whole execution, so `bytes` may be borrowed from another of its fields.
 pub(crate) fn deserialize_into_registers(
@@ -267,6 +312,7 @@ pub(crate) fn deserialize_into_registers(
     columns: &[ColumnId],
     mut bytes: &[u8],
 ) -> SqlResult<()> {
+    interrupt::allocate(bytes.len())?;
     for column in columns {
         registers[column.index()] = eval::deserialize(&mut bytes)?;
     }

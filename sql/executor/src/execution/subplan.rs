@@ -158,7 +158,7 @@ impl SubplanState {
                 return Ok(false);
             }
             self.encode_buffer.clear();
-            execution.serialize(&plan.output, &mut self.encode_buffer);
+            execution.write_row(&plan.output, &mut self.encode_buffer)?;
             rows.push(&self.encode_buffer)?;
         }
     }

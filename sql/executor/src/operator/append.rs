@@ -24,7 +24,7 @@ impl BranchHead {
     fn make_current(&self, node: &Append, execution: &mut Execution) -> SqlResult<()> {
         let branch = &node.branches[self.branch_index];
         execution.deserialize(&branch.node.output, &self.serialized_row)?;
-        execution.copy_from(branch, node.columns.iter().copied());
+        execution.copy_from(branch, node.columns.iter().copied())?;
         Ok(())
     }
 }
@@ -58,14 +58,14 @@ impl Operator for AppendState {
         while let Some(&index) = self.pending_branches.last() {
             let branch = &node.branches[index];
             if self.inputs[index].next(&branch.node, execution)? {
-                execution.copy_from(branch, node.columns.iter().copied());
+                execution.copy_from(branch, node.columns.iter().copied())?;
                 if node.merge_keys.is_empty() {
                     return Ok(true);
                 }
 
                 let mut head = BranchHead { branch_index: index, ..BranchHead::default() };
                 execution.encode_key(&node.merge_keys, &mut head.sort_key)?;
-                execution.serialize(&branch.node.output, &mut head.serialized_row);
+                execution.write_row(&branch.node.output, &mut head.serialized_row)?;
                 self.merge_heap.push(Reverse(head));
             }
             self.pending_branches.pop();

@@ -45,7 +45,7 @@ impl Operator for DistinctState {
             } else if let Some(overflow) = &mut self.spilled_rows {
                 // The table is full, but still filters out the keys that were already returned.
                 if self.returned_keys.find(&self.key_buffer).is_none() {
-                    overflow.push(&self.key_buffer, |row| execution.serialize(&node.header.output, row))?;
+                    overflow.push(&self.key_buffer, execution.row_writer(&node.header.output)?)?;
                 }
             } else {
                 let (_, is_new) = self.returned_keys.insert(&self.key_buffer);

@@ -201,7 +201,7 @@ impl HashJoinState {
             hasher.write(key);
             record.clear();
             pack(key, &mut record);
-            execution.serialize(side, &mut record);
+            execution.write_row(side, &mut record)?;
             files[(hasher.finish() % SPILL_PARTITION_COUNT) as usize].push(&record)
         };
 
@@ -351,11 +351,11 @@ impl JoinHashTable {
         let (key, is_new) = self.distinct_keys.insert(key);
         match &node.candidates {
             _ if is_new => {
-                let row = self.push_row(key, columns, execution);
+                let row = self.push_row(key, columns, execution)?;
                 self.row_chains_by_key.push((row, row));
             }
             MatchCandidates::All => {
-                let row = self.push_row(key, columns, execution);
+                let row = self.push_row(key, columns, execution)?;
                 self.append_to_key_chain(key, row);
             }
             MatchCandidates::First => return Ok(true),
@@ -380,11 +380,11 @@ impl JoinHashTable {
     }
 
     /// Stores the current row, which is in no chain yet, and returns its index.
-    fn push_row(&mut self, key: usize, columns: &[ColumnId], execution: &Execution) -> usize {
+    fn push_row(&mut self, key: usize, columns: &[ColumnId], execution: &Execution) -> SqlResult<usize> {
+        self.row_bytes += execution.reserve_copy(columns)?;
         self.rows.push(InnerRow { distinct_key_index: key, next_with_same_key: None, has_match: false });
         self.flat_row_values.extend(execution.values(columns).cloned());
-        self.row_bytes += execution.values(columns).map(eval::value_bytes).sum::<usize>();
-        self.rows.len() - 1
+        Ok(self.rows.len() - 1)
     }
 
     fn prepend_to_key_chain(&mut self, key: usize, row: usize) {
@@ -426,7 +426,7 @@ impl JoinHashTable {
             return Ok(());
         }
 
-        let row = self.push_row(key, columns, execution);
+        let row = self.push_row(key, columns, execution)?;
         if is_greatest {
             self.append_to_key_chain(key, row);
         } else {

@@ -38,7 +38,7 @@ impl Operator for MaterializeState {
         }
 
         self.row_buffer.clear();
-        execution.serialize(&node.input.output, &mut self.row_buffer);
+        execution.write_row(&node.input.output, &mut self.row_buffer)?;
         rows.push(&self.row_buffer)?;
         // The row is in the registers already. Reading it back only moves `read_position` past it.
         Ok(rows.read(&mut self.read_position)?.is_some())

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use catalog::error::SqlResult;
-use pg::{Value, eval::value_bytes};
+use pg::Value;
 use planner::plan::Memoize;
 use table::spill::Reservation;
 
@@ -70,8 +70,8 @@ impl Operator for MemoizeState {
         let has_row = self.input.next(&node.input, execution)?;
         let CacheLookupOutcome::Record(first_row) = self.cache_lookup_outcome else { return Ok(has_row) };
         if has_row {
+            cache.value_bytes += execution.reserve_copy(columns)?;
             cache.flat_row_values.extend(execution.values(columns).cloned());
-            cache.value_bytes += execution.values(columns).map(value_bytes).sum::<usize>();
             cache.row_count += 1;
         }
 

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use catalog::error::{SqlError, SqlResult};
-use pg::{Value, eval::value_bytes};
+use pg::Value;
 use planner::plan::{JoinType, NestedLoop};
 
 use crate::execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode};
@@ -127,7 +127,7 @@ impl NestedLoopState {
             && bytes < MAX_BATCH_BYTES
             && self.outer.next(&node.outer, execution)?
         {
-            bytes += execution.values(&node.outer.output).map(value_bytes).sum::<usize>();
+            bytes += execution.reserve_copy(&node.outer.output)?;
             self.outer_batch_values.extend(execution.values(&node.outer.output).cloned());
             self.batch_rows_left += 1;
             self.inner.prefetch(&node.inner, execution, self.inner_rows_needed);

@@ -56,7 +56,7 @@ impl Operator for RecursiveUnionState {
                 continue;
             }
 
-            execution.copy_from(branch, node.columns.iter().copied());
+            execution.copy_from(branch, node.columns.iter().copied())?;
             let spill = &execution.state.spill;
             if let Some(keys) = &node.distinct {
                 execution.encode_group(keys, &mut self.encode_buffer)?;
@@ -68,7 +68,7 @@ impl Operator for RecursiveUnionState {
             }
 
             self.encode_buffer.clear();
-            execution.serialize(&node.columns, &mut self.encode_buffer);
+            execution.write_row(&node.columns, &mut self.encode_buffer)?;
             self.next_work_table.get_or_insert_with(|| RecordStore::new(spill)).push(&self.encode_buffer)?;
             return Ok(true);
         }

@@ -282,7 +282,7 @@ impl MaterializedNode {
         }
 
         self.row_buffer.clear();
-        execution.serialize(&self.plan_node.output, &mut self.row_buffer);
+        execution.write_row(&self.plan_node.output, &mut self.row_buffer)?;
         self.newer_retained_bytes += size_of::<usize>() + self.row_buffer.len();
         self.newer_retained_rows.push(&self.row_buffer).map(|()| true)
     }
@@ -435,7 +435,7 @@ impl ReversibleAppend {
         let branches = self.unpruned_branches.as_deref().unwrap_or_default();
         while let Some(&index) = branches.get(self.current_branch) {
             if self.inputs[index].step(direction, demand, execution)? {
-                execution.copy_from(&self.plan_node.branches[index], self.plan_node.columns.iter().copied());
+                execution.copy_from(&self.plan_node.branches[index], self.plan_node.columns.iter().copied())?;
                 return Ok(true);
             }
             match direction {

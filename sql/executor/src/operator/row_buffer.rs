@@ -9,7 +9,7 @@ use catalog::{
     error::{SqlError, SqlResult},
     types::values,
 };
-use pg::{Value, eval};
+use pg::Value;
 use planner::plan::{ColumnId, Node, RecheckStep, RowIdentity, ScanColumn};
 use table::{
     codec::locator::Locator,
@@ -72,18 +72,16 @@ impl RowBuffer {
         if self.deferred_error.is_some() {
             return None;
         }
-        match self.read_input_row(input, execution) {
-            Ok(true) => {}
+        let reserved = match self.read_input_row(input, execution) {
+            Ok(true) => execution.reserve_copy(&input.output),
             Ok(false) => return None,
-            Err(error) => {
-                self.deferred_error = Some(error);
-                return None;
-            }
-        }
+            Err(error) => Err(error),
+        };
+        let bytes = reserved.map_err(|error| self.deferred_error = Some(error)).ok()?;
 
         self.flat_row_values.extend(execution.values(&input.output).cloned());
         self.row_count += 1;
-        Some(execution.values(&input.output).map(eval::value_bytes).sum())
+        Some(bytes)
     }
 
     /// Saves the input's registers, which buffered rows are about to occupy.

@@ -44,11 +44,11 @@ impl Operator for SetOpState {
             // Only left rows are ever returned, so right rows need just their key.
             let stored_columns = if side == LEFT_INPUT_TAG { &node.columns[..] } else { &[] };
             while input.next(&branch.node, execution)? {
-                execution.copy_from(branch, node.columns.iter().copied());
+                execution.copy_from(branch, node.columns.iter().copied())?;
                 execution.encode_key(&node.keys, &mut key)?;
                 incomparable.check_current(&node.keys, execution)?;
                 key.push(side);
-                sorter.push(&key, |row| execution.serialize(stored_columns, row))?;
+                sorter.push(&key, execution.row_writer(stored_columns)?)?;
             }
         }
 

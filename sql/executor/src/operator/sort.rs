@@ -111,7 +111,7 @@ impl SortState {
             execution.encode_key(&node.keys, &mut key)?;
             // The row begins a new group of the presorted keys, so it is saved for the next batch.
             if !key.starts_with(&last_group_prefix) {
-                execution.serialize(&node.input.output, self.next_batch_first_row.insert(Vec::new()));
+                execution.write_row(&node.input.output, self.next_batch_first_row.insert(Vec::new()))?;
                 break;
             }
 
@@ -119,7 +119,7 @@ impl SortState {
             if count == min_batch_rows {
                 execution.encode_key(&node.keys[..node.presorted], &mut last_group_prefix)?;
             }
-            sorter.push(&key, |row| execution.serialize(kept_columns, row))?;
+            sorter.push(&key, execution.row_writer(kept_columns)?)?;
         }
         Ok(())
     }
@@ -136,7 +136,7 @@ impl SortState {
         let mut rows = Vec::new();
         while self.input.next(&node.input, execution)? {
             let mut row = Vec::new();
-            execution.serialize(kept_columns, &mut row);
+            execution.write_row(kept_columns, &mut row)?;
             rows.push((node.keys.iter().map(|key| execution.get(key.column).clone()).collect(), row));
         }
 

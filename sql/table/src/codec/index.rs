@@ -648,6 +648,10 @@ impl IndexCodec {
         }
 
         let entry = |values: Vec<Datum>| {
+            // Each term of an inverted index repeats the row's key.
+            if computed.is_inverted {
+                pg::interrupt::allocate(size_of::<Entry>() + row_key.len())?;
+            }
             let columns = values.into_iter().zip(&self.form.columns);
             let values = Vec::from_iter(columns.map(|(value, (_, column))| self.truncate_text(value, *column)));
             self.entry_of(&values, row_key)

@@ -74,7 +74,7 @@ impl InputRow {
         for ((_, call), input) in node.calls.iter().zip(&self.call_arguments) {
             call.function(execution.runtime)?.serialize(input, &execution.state.registers, bytes);
         }
-        execution.serialize(&self.columns_saved_per_group, bytes);
+        execution.write_row(&self.columns_saved_per_group, bytes)?;
         Ok(())
     }
 
@@ -139,8 +139,8 @@ impl GroupStates {
     /// Starts the next group, with the current row as its first.
     pub fn push(&mut self, node: TypedPlanNode<Aggregate>, row: &InputRow, execution: &Execution) -> SqlResult<()> {
         self.count += 1;
-        self.heap_bytes += node.calls.len() * ACCUMULATOR_HEAP_BYTES
-            + execution.values(&row.columns_saved_per_group).map(value_bytes).sum::<usize>();
+        self.heap_bytes +=
+            node.calls.len() * ACCUMULATOR_HEAP_BYTES + execution.reserve_copy(&row.columns_saved_per_group)?;
         self.first_rows.extend(execution.values(&row.columns_saved_per_group).cloned());
 
         for ((_, call), input) in node.calls.iter().zip(&row.call_arguments) {

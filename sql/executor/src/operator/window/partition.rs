@@ -205,15 +205,11 @@ impl PartitionReader<'_, '_> {
         *length += 1;
 
         let Some(store) = store else { return Ok(()) };
-        let mut written_bytes = 0;
+        let write_row = self.execution.row_writer(&self.node.input.output)?;
         store.push_with(|record| {
-            let start = record.len();
             record.extend_from_slice(&last_group.to_le_bytes());
-            self.execution.serialize(&self.node.input.output, record);
-            written_bytes = record.len() - start;
-        })?;
-        // The input may repeat a large value without any work of its own.
-        Ok(interrupt::allocate(written_bytes)?)
+            write_row(record);
+        })
     }
 
     /// Puts the input's current row back into the registers, if a buffered row has taken its place.
