@@ -375,6 +375,12 @@ impl IndexBounds {
                 is_complete = false;
                 break;
             }
+
+            // Each combination repeats its key, which may be long.
+            keys.retain(|key| key.len() <= MAX_KEY_BYTES);
+            let key_bytes: usize = keys.iter().map(|key| key.len()).sum();
+            let part_bytes: usize = parts.iter().map(|part| part.len()).sum();
+            pg::interrupt::allocate(key_bytes * parts.len() + part_bytes * keys.len())?;
             keys = keys.iter().flat_map(|key| parts.iter().map(|part| concatenate(key, part))).collect();
         }
         keys.retain(|key| key.len() <= MAX_KEY_BYTES);
