@@ -19,6 +19,9 @@ use crate::{
     syntax::error_at,
 };
 
+/// The memory that one step of the recursion counts for.
+const STEP_BYTES: usize = 256;
+
 /// The state of one analysis.
 pub struct Analyzer<'a> {
     pub(crate) catalog: &'a Arc<dyn Catalog>,
@@ -206,6 +209,15 @@ impl<'a> Analyzer<'a> {
         }
     }
 
+    /// Runs `work` so that a cancel or a lack of memory ends it. A stored text is left to the scope of the caller,
+    /// because what is compiled from it is kept for all sessions, and so is its error.
+    pub(crate) fn abortable<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        if self.nesting > 0 || self.source.is_bound || self.source.stored.is_some() {
+            return work(self);
+        }
+        pg::interrupt::abortable(|| work(self))
+    }
+
     /// Runs one step of a recursion. Fails with 54001 if the nesting is too deep.
     pub(crate) fn nested<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         self.nested_by(1, work)
@@ -222,6 +234,7 @@ impl<'a> Analyzer<'a> {
             return Err(too_deep());
         }
 
+        pg::interrupt::allocate_or_abort(STEP_BYTES);
         self.nesting += levels;
         let result = work(self);
         self.nesting -= levels;

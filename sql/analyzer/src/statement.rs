@@ -61,6 +61,10 @@ impl Analysis {
 impl Analyzer<'_> {
     /// Analyses a query, a write or CALL as it is written, in a level of its own.
     pub fn statement(&mut self, node: &Node) -> Result<Query> {
+        self.abortable(|analyzer| analyzer.written_statement(node))
+    }
+
+    fn written_statement(&mut self, node: &Node) -> Result<Query> {
         match node {
             Node::SelectStmt(select) => self.select(select),
             Node::CallStmt(call) => {
@@ -75,7 +79,11 @@ impl Analyzer<'_> {
     }
 
     /// Rewrites and finishes a statement from [`Self::statement`], whose `targets` the caller may have cast.
-    pub fn compile(&mut self, mut query: Query) -> Result<Analysis> {
+    pub fn compile(&mut self, query: Query) -> Result<Analysis> {
+        self.abortable(|analyzer| analyzer.rewrite_and_finish(query))
+    }
+
+    fn rewrite_and_finish(&mut self, mut query: Query) -> Result<Analysis> {
         let parameter_types = self.parameter_types()?;
         if !parameter_types.is_empty() {
             check_parameter_types(&query, &parameter_types)?;

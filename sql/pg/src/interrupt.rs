@@ -3,13 +3,17 @@
 //! The checks find the running statement by the thread, so code that has no [`Host`](crate::Host) can make them too.
 //! They are cheap: [`step`] and [`allocate`] only count, and ask the statement once enough has added up.
 //! A check may block until the statement gets CPU time or memory, so make none while you hold a lock.
+//!
+//! The analyser and the planner copy expressions in hundreds of places, and copies of copies grow exponentially. `Clone`
+//! cannot return an error. So inside of [`abortable`], a copy that fails its check unwinds the stack instead.
 
 use std::{
     cell::{Cell, RefCell},
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::OnceLock,
 };
 
-use rupg_common::Result;
+use rupg_common::{Error, Result};
 
 /// So many steps pass between two checks. A step takes 10 to 1,000 ns.
 const STEPS_PER_CHECK: usize = 1 << 14;
@@ -28,6 +32,7 @@ thread_local! {
     static CHECK: RefCell<Option<InterruptCheck>> = const { RefCell::new(None) };
     static UNCHECKED_STEPS: Cell<usize> = const { Cell::new(0) };
     static FAILED_CHECKS: Cell<u64> = const { Cell::new(0) };
+    static MAY_ABORT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Installs the check of the running statement. Only the first call has an effect. Without one, nothing is interrupted.
@@ -65,6 +70,56 @@ pub fn watched<T>(compute: impl FnOnce() -> T) -> (T, bool) {
     let failed_before = FAILED_CHECKS.get();
     let result = compute();
     (result, FAILED_CHECKS.get() != failed_before)
+}
+
+/// The payload with which [`allocate_or_abort`] unwinds.
+struct Abort(Error);
+
+/// Decides whether [`allocate_or_abort`] has an effect on this thread, until it is dropped.
+pub struct AbortScope {
+    outer_may_abort: bool,
+}
+
+impl AbortScope {
+    /// Opens a scope in which nothing aborts. For code that changes what outlives it, such as a user's function.
+    #[inline]
+    pub fn forbidding() -> Self {
+        AbortScope { outer_may_abort: MAY_ABORT.replace(false) }
+    }
+}
+
+impl Drop for AbortScope {
+    #[inline]
+    fn drop(&mut self) {
+        MAY_ABORT.set(self.outer_may_abort);
+    }
+}
+
+/// Runs `work`, and ends it with the error of the first [`allocate_or_abort`] that fails. What it has changed may then be
+/// half done, so the caller must drop that.
+#[inline]
+pub fn abortable<T, E: From<Error>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+    let _scope = AbortScope { outer_may_abort: MAY_ABORT.replace(true) };
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|payload| match payload.downcast::<Abort>() {
+        Ok(abort) => Err(abort.0.into()),
+        Err(panic) => resume_unwind(panic),
+    })
+}
+
+/// Like [`allocate`], but a failure unwinds the stack up to [`abortable`]. Outside of that, nothing is checked.
+#[inline]
+pub fn allocate_or_abort(bytes: usize) {
+    if MAY_ABORT.get()
+        && let Err(error) = allocate(bytes)
+    {
+        abort(error);
+    }
+}
+
+#[cold]
+fn abort(error: Error) -> ! {
+    // Unlike a panic, this does not call the panic hook.
+    resume_unwind(Box::new(Abort(error)))
 }
 
 /// Counts `steps` turns of a loop. Fails with 57014 if the statement has been cancelled, and with 53200 if it has grown

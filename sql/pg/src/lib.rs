@@ -51,6 +51,7 @@ mod query;
 mod redaction;
 pub mod relations;
 mod runtime;
+mod size;
 pub mod stack;
 pub mod statement;
 mod text_buffer;

@@ -44,7 +44,9 @@ pub use state::PlanRequest;
 pub fn plan(request: PlanRequest<'_>) -> SqlResult<plan::Plan> {
     request.statement.follow_xmin(request.runtime, &[])?;
     request.runtime.activate();
-    let mut state = state::PlannerState::new(request);
-    let root = bind::plan_statement(&mut state, request.statement.query())?;
-    Ok(finalize::finalize(state, root))
+    pg::interrupt::abortable(|| {
+        let mut state = state::PlannerState::new(request);
+        let root = bind::plan_statement(&mut state, request.statement.query())?;
+        Ok(finalize::finalize(state, root))
+    })
 }

@@ -31,7 +31,7 @@ use crate::{
 impl Analyzer<'_> {
     /// Analyses an expression that stands in `place`.
     pub(crate) fn expr(&mut self, node: &Node, place: Place) -> Result<Expr> {
-        let mut expr = self.in_place(place, |this| this.subexpr(node))?;
+        let mut expr = self.abortable(|this| this.in_place(place, |this| this.subexpr(node)))?;
         if place.is_compiled_alone() && !self.source.is_bound {
             self.apply_user_text_casts(&mut expr)?;
         }
@@ -64,7 +64,10 @@ impl Analyzer<'_> {
 
     /// Analyses a part of an expression.
     pub(crate) fn subexpr(&mut self, node: &Node) -> Result<Expr> {
-        self.nested(|this| this.dispatch(node))
+        let expr = self.nested(|this| this.dispatch(node))?;
+        // A part may be analysed many times, as the operand of IN is.
+        pg::interrupt::allocate_or_abort(expr.own_bytes());
+        Ok(expr)
     }
 
     /// Analyses a part that the grammar always fills.

@@ -136,7 +136,8 @@ impl CatalogSnapshot {
             creation_path: &object.path,
             parts: &object.parts,
         };
-        Ok(self.with_shared(|catalog| define::load(catalog, &stored))?)
+        // A look-up takes an object that cannot be read for a missing one.
+        Ok(pg::interrupt::shielded(|| self.with_shared(|catalog| define::load(catalog, &stored)))?)
     }
 
     /// Calls `work` with this catalog as the thread's current one, and then restores the previous one.

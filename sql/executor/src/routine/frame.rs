@@ -7,6 +7,7 @@ use pg::{
     CallScope, ParsedStatement, Result, Rows, Runtime, SessionSnapshot, User, Value,
     eval::RowEnvironment,
     host::{RowSink, StatementHost},
+    interrupt::AbortScope,
     parsed::not_yet,
 };
 
@@ -21,6 +22,8 @@ pub(super) struct CallFrame<'a> {
     analysis_context: RefCell<Rc<AnalysisContext>>,
     /// The runtime for the catalog of `analysis_context`.
     expression_runtime: RefCell<Rc<Runtime<'a>>>,
+    /// The planner may be the caller, and no abort of it may unwind the function's statements.
+    _abort_scope: AbortScope,
 }
 
 /// Returns the runtime in which a function's body evaluates its expressions.
@@ -37,6 +40,7 @@ fn function_body_expression_runtime<'a>(
 impl<'a> CallFrame<'a> {
     /// Creates the call frame for one function call.
     pub(super) fn new(caller: &Runtime<'a>, scope: &'a CallScope) -> Result<Self> {
+        let abort_scope = AbortScope::forbidding();
         let routines = RoutineCache::for_calling_statement(caller)?;
         let view = routines.current_analysis_context(caller)?;
         let runtime = function_body_expression_runtime(caller, &view, scope, &routines);
@@ -44,6 +48,7 @@ impl<'a> CallFrame<'a> {
             routine_cache: routines,
             analysis_context: RefCell::new(view),
             expression_runtime: RefCell::new(Rc::new(runtime)),
+            _abort_scope: abort_scope,
         })
     }
 

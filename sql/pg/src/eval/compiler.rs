@@ -70,7 +70,7 @@ impl<'a> Compiler<'a> {
 
     fn compile_by_kind(self, expr: &Expr) -> Result<CompiledExpr> {
         match &expr.kind {
-            ExprKind::Const(value) => Ok(CompiledExpr::Constant(value.clone())),
+            ExprKind::Const(value) => super::copy_of(value).map(CompiledExpr::Constant),
             ExprKind::Param(number) => Ok(CompiledExpr::Parameter(number.wrapping_sub(1))),
             ExprKind::Var(var) => Ok(CompiledExpr::Register(var.relation)),
             &ExprKind::SubColumn(id) => Ok(CompiledExpr::Subplan(SubplanId(id as u32))),

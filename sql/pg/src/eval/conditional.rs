@@ -143,7 +143,7 @@ impl Compiler<'_> {
             for (compare, pair, is_simple) in &fields {
                 let order =
                     with_evaluated_pair(pair, scope, |left, right, scope| match fast_path::compare(left, right) {
-                        Some(order) if *is_simple => Ok(Some(order as i64)),
+                        Some(order) if *is_simple => fast_path::count_comparison(left).map(|()| Some(order as i64)),
                         _ => Ok(compare.call_binary(left, right, scope.runtime())?.as_i64()),
                     })?;
                 if order != Some(0) {

@@ -62,6 +62,8 @@ impl Constraints {
             return Ok(Some(self.error(None, runtime)));
         }
         for (name, check) in &self.checks {
+            // A check may cast to further domains.
+            crate::interrupt::step(1)?;
             if check.eval(&mut RowEnvironment::new(std::slice::from_ref(value), &[], runtime))? == Value::Bool(false) {
                 return Ok(Some(self.error(Some(name), runtime)));
             }

@@ -259,6 +259,7 @@ impl Function {
         if let Some(FastPath::Comparison(accepts)) = self.fast_path
             && let Some(order) = fast_path::compare(left, right)
         {
+            fast_path::count_comparison(left)?;
             return Ok(Some(accepts[(order as i8 + 1) as usize]));
         }
         Ok(self.call_binary(left, right, runtime)?.as_bool())

@@ -13,8 +13,9 @@ use rupg_types::{Value, oid};
 
 use crate::{
     catalog::{self, FunctionKind},
-    eval::{RowEnvironment, Scalar},
+    eval::{RowEnvironment, Scalar, copy_of},
     functions::{domains, overrides},
+    interrupt::AbortScope,
     runtime::Runtime,
     tree::{self, BoolOp, Expr, ExprKind, FromItem, Query, Volatility},
 };
@@ -129,10 +130,14 @@ impl<'a> ConstantFolder<'a> {
             ExprKind::Const(_) | ExprKind::Var(_) | ExprKind::SubColumn(_) => {}
             ExprKind::Param(number) => {
                 if let Some(value) = self.parameters.and_then(|all| all.get(number.checked_sub(1)?)) {
-                    expr.kind = ExprKind::Const(value.clone());
+                    expr.kind = ExprKind::Const(copy_of(value)?);
                 }
             }
-            ExprKind::CaseTest => expr.kind = self.case_operand.clone().map_or(ExprKind::CaseTest, ExprKind::Const),
+            ExprKind::CaseTest => {
+                if let Some(operand) = &self.case_operand {
+                    expr.kind = ExprKind::Const(copy_of(operand)?);
+                }
+            }
             ExprKind::Func(_) => self.fold_call(expr)?,
             ExprKind::Bool(BoolOp::And | BoolOp::Or, _) => self.fold_and_or(expr)?,
             ExprKind::Case(_) => self.fold_case(expr)?,
@@ -181,6 +186,7 @@ impl<'a> ConstantFolder<'a> {
 
     fn evaluate(&self, expr: &mut Expr) -> Result<()> {
         self.runtime.host().interrupted()?;
+        let _scope = AbortScope::forbidding();
         expr.kind = ExprKind::Const(Scalar::new(take(expr)).eval(&mut RowEnvironment::new(&[], &[], self.runtime))?);
         Ok(())
     }
@@ -276,7 +282,7 @@ impl<'a> ConstantFolder<'a> {
             case.arg.take_if(|operand| operand.as_const().is_some()).and_then(|operand| operand.as_const().cloned());
 
         for (mut test, mut result) in std::mem::take(&mut case.whens) {
-            self.with_case_operand(operand.clone(), |folder| folder.fold(&mut test))?;
+            self.with_case_operand(operand.as_ref().map(copy_of).transpose()?, |folder| folder.fold(&mut test))?;
             match test.as_const() {
                 Some(Value::Bool(true)) => {
                     *case.default = result;
@@ -312,7 +318,7 @@ impl<'a> ConstantFolder<'a> {
         }
 
         if let Some(value) = operands.first().map_or(Some(&Value::Null), Expr::as_const) {
-            expr.kind = ExprKind::Const(value.clone());
+            expr.kind = ExprKind::Const(copy_of(value)?);
         }
         Ok(())
     }

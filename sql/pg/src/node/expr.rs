@@ -3,10 +3,11 @@
 use rupg_types::{Value, oid};
 
 use super::{IsJson, JsonCtor, JsonExpr, JsonTable, JsonValue, Query, SortGroup, XmlExpr, XmlTable};
+use crate::{interrupt, size::value_bytes};
 
 /// A typed expression. Two are equal if they compute the same: positions, derived collations and the
 /// forms of casts do not count.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Expr {
     /// The operation and its operands.
     pub kind: ExprKind,
@@ -21,6 +22,22 @@ pub struct Expr {
     pub input_collation: u32,
     /// The byte offset of the node's own token, such as its operator. See also [`Expr::place`].
     pub location: Option<usize>,
+}
+
+impl Expr {
+    /// Estimates the bytes of this node, without its operands.
+    #[inline]
+    pub fn own_bytes(&self) -> usize {
+        size_of::<Expr>() + if let ExprKind::Const(value) = &self.kind { value_bytes(value) } else { 0 }
+    }
+}
+
+/// Inside of [`interrupt::abortable`], a copy checks for a cancel and for memory.
+impl Clone for Expr {
+    fn clone(&self) -> Self {
+        interrupt::allocate_or_abort(self.own_bytes());
+        Expr { kind: self.kind.clone(), ..*self }
+    }
 }
 
 impl PartialEq for Expr {
@@ -629,5 +646,28 @@ impl Expr {
             _ => self.children().into_iter().next(),
         };
         self.location.into_iter().chain(operand.and_then(Expr::place)).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rupg_common::{Error, Result};
+
+    use super::*;
+
+    #[test]
+    fn a_copy_fails_only_where_it_may_abort() {
+        let expr = Expr::new(ExprKind::Const(Value::Text("x".repeat(1 << 20))), oid::TEXT);
+        let copy = || Ok(expr.clone());
+        let succeeds =
+            |work: &dyn Fn() -> Result<Expr>| interrupt::checked(|_| Err(Error::internal("interrupted")), work).is_ok();
+        let copy_in_function = || {
+            let _scope = interrupt::AbortScope::forbidding();
+            copy()
+        };
+
+        assert!(!succeeds(&|| interrupt::abortable(copy)));
+        assert!(succeeds(&copy));
+        assert!(succeeds(&|| interrupt::abortable(copy_in_function)));
     }
 }

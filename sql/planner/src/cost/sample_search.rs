@@ -168,6 +168,8 @@ impl SampleSearch<'_> {
     /// Evaluates an expression that reads no column. Returns `None` on an error.
     fn evaluate(&self, expr: &Expr) -> Option<Value> {
         let parameters = &self.estimator.example_parameters;
-        Scalar::new(expr.clone()).eval(&mut RowEnvironment::new(&[], parameters, self.runtime)).ok()
+        let scalar = Scalar::new(expr.clone());
+        let _scope = pg::interrupt::AbortScope::forbidding();
+        scalar.eval(&mut RowEnvironment::new(&[], parameters, self.runtime)).ok()
     }
 }

@@ -98,7 +98,11 @@ impl<'a> ExprWriter<'a> {
             }
             _ => as_column(expr).map(|id| self.format_column(id, scanned, expansions)),
         };
-        self.deparser.plan_expression(&pg::written_form(expr), &reference).unwrap_or_else(|_| "?".to_owned())
+        let text =
+            self.deparser.plan_expression(&pg::written_form(expr), &reference).unwrap_or_else(|_| "?".to_owned());
+        // The text is copied into a line, and the lines into the result.
+        pg::interrupt::allocate_or_abort(2 * text.len());
+        text
     }
 
     fn format_column(&self, id: ColumnId, scanned: Option<&str>, expansions: &Cell<usize>) -> String {

@@ -106,6 +106,19 @@ fn for_unary_function(function: &ProcRow) -> Option<FastPath> {
     }))
 }
 
+/// Counts the time that [`compare`] may have taken for `operand`. Fails like [`crate::interrupt::step`].
+#[inline]
+pub fn count_comparison(operand: &Value) -> rupg_common::Result<()> {
+    const BYTES_PER_STEP: usize = 512;
+
+    let bytes = match operand {
+        Value::Text(text) => text.len(),
+        Value::Bytea(bytes) => bytes.len(),
+        _ => 0,
+    };
+    if bytes < BYTES_PER_STEP { Ok(()) } else { crate::interrupt::step(bytes / BYTES_PER_STEP) }
+}
+
 /// Builds an integer of the type `type_oid`. Returns `None` if the number does not fit.
 #[inline]
 pub fn integer_value(number: i64, type_oid: u32) -> Option<Value> {

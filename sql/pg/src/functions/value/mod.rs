@@ -10,6 +10,7 @@ pub use self::{
     copy::copy_of,
     key_encoding::{enum_labels, has_binary_order, has_stored_sort_key, stored_sort_key},
     order::{compare, is_comparable},
-    serialization::{deserialize, serialize, value_bytes},
+    serialization::{deserialize, serialize},
 };
 pub(crate) use self::{key_encoding::KeyEncoding, order::as_float};
+pub use crate::size::value_bytes;

@@ -18,31 +18,6 @@ pub fn deserialize(bytes: &mut &[u8]) -> Result<Value> {
     Value::read(bytes).ok_or_else(|| Error::internal("a temporary row is damaged"))
 }
 
-/// Estimates a value's heap memory in bytes.
-pub fn value_bytes(value: &Value) -> usize {
-    /// The estimated size of an array's or row's header, and of one item of a `tsvector` or `tsquery`.
-    const ITEM_BYTES: usize = 96;
-
-    let range = |range: &Range| size_of::<Range>() + value_bytes(&range.lower) + value_bytes(&range.upper);
-    match value {
-        Value::Text(text) => text.capacity(),
-        Value::Bytea(bytes) => bytes.capacity(),
-        Value::Numeric(number) => size_of_val(number.digits()).next_multiple_of(16),
-        Value::Array(array) => {
-            ITEM_BYTES + size_of_val(&array.values[..]) + array.values.iter().flatten().map(value_bytes).sum::<usize>()
-        }
-        Value::Record(row) => {
-            ITEM_BYTES + size_of_val(&row.values[..]) + row.values.iter().map(value_bytes).sum::<usize>()
-        }
-        Value::Range(bounds) => range(bounds),
-        Value::Multirange(ranges) => ranges.iter().map(range).sum(),
-        Value::TsVector(lexemes) => lexemes.len() * ITEM_BYTES,
-        Value::TsQuery(items) => items.len() * ITEM_BYTES,
-        Value::JsonPath(path) => crate::functions::native::json::path::heap_bytes(path),
-        _ => 0,
-    }
-}
-
 trait Codec: Sized {
     fn write(&self, out: &mut Vec<u8>);
     fn read(input: &mut &[u8]) -> Option<Self>;

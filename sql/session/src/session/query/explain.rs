@@ -343,7 +343,7 @@ impl Session {
                 lines.unwrap_or_else(|error| vec![format!("Regions unknown: {}", error.message)])
             };
             let instrumentation = &executor.state.instrumentation;
-            Ok(PlanExplainer {
+            let explainer = PlanExplainer {
                 plan: &plan,
                 constraints,
                 options,
@@ -351,8 +351,8 @@ impl Session {
                 parameters,
                 instrumentation,
                 regions: &regions,
-            }
-            .explain())
+            };
+            pg::interrupt::abortable(|| Ok(explainer.explain()))
         })?;
         Ok(ExplainedQuery { plan, execution_time: time, round_trips: trips, advice })
     }

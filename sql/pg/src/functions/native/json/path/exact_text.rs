@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use rupg_types::{Chain, JsonPath, PathItem, PathOp, Range, Value};
 
-use super::items;
+use crate::size::path_items;
 
 /// Returns a text that [`parse`](super::parse) reads as `path`. For most paths, that is their usual text.
 pub(crate) fn exact_text(path: &JsonPath) -> Vec<u8> {
@@ -68,7 +68,7 @@ fn replace_paths(value: &mut Value, stand_in: fn(Vec<u8>) -> Value) {
 }
 
 fn has_wrong_text(path: &JsonPath) -> bool {
-    needs_parentheses(&path.expr) || items(path).any(has_operand_that_needs_parentheses)
+    needs_parentheses(&path.expr) || path_items(path).any(has_operand_that_needs_parentheses)
 }
 
 fn needs_parentheses(chain: &Chain) -> bool {

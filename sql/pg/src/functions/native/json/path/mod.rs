@@ -42,6 +42,7 @@ use super::{
     read::ROW_BYTES,
     text_argument,
 };
+use crate::size::path_items;
 use crate::{
     functions::{jsonb_index::JsonbText, native::patterns::like_regex},
     interrupt,
@@ -79,47 +80,10 @@ const LATER_METHODS: [PathOp; 8] = {
     [Btrim, Initcap, Lower, Ltrim, Replace, Rtrim, SplitPart, Upper]
 };
 
-/// Returns all items of a path, with those of its operands.
-fn items(path: &JsonPath) -> impl Iterator<Item = &PathItem> {
-    let mut pending = vec![path.expr.iter()];
-    std::iter::from_fn(move || {
-        loop {
-            let Some(item) = pending.last_mut()?.next() else {
-                pending.pop();
-                continue;
-            };
-            match item {
-                PathItem::Binary(_, left, right) => pending.extend([right.iter(), left.iter()]),
-                PathItem::Unary(_, expr) | PathItem::LikeRegex { expr, .. } => pending.push(expr.iter()),
-                PathItem::Method(_, arguments) => pending.push(arguments.iter()),
-                PathItem::IndexArray(ranges) => {
-                    let bounds = ranges.iter().flat_map(|(from, to)| std::iter::once(from).chain(to));
-                    pending.extend(bounds.map(|bound| bound.iter()));
-                }
-                _ => {}
-            }
-            return Some(item);
-        }
-    })
-}
-
-/// Estimates the memory of a path, and of its text.
-pub(crate) fn heap_bytes(path: &JsonPath) -> usize {
-    const ITEM_BYTES: usize = 96;
-
-    let content_bytes = |item: &PathItem| match item {
-        PathItem::String(text) | PathItem::Key(text) | PathItem::Variable(text) => text.len(),
-        PathItem::LikeRegex { pattern, .. } => pattern.len(),
-        PathItem::Numeric(number) => 4 * usize::from(number.weight().unsigned_abs()) + usize::from(number.dscale()),
-        _ => 0,
-    };
-    items(path).map(|item| ITEM_BYTES + content_bytes(item)).sum()
-}
-
 /// Checks a path that a client has sent. Fails with 2201B for an invalid pattern of `like_regex`, and with 42601 for
 /// a method that PostgreSQL 18 lacks.
 pub(crate) fn check(path: &JsonPath) -> Result<()> {
-    items(path).try_for_each(|item| match item {
+    path_items(path).try_for_each(|item| match item {
         PathItem::LikeRegex { pattern, flags, .. } => like_regex::check(pattern, *flags),
         PathItem::Method(method, _) if LATER_METHODS.contains(method) => Err(lexer::syntax_error("syntax error", "(")),
         _ => interrupt::step(1),
