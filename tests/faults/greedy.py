@@ -33,6 +33,7 @@ REST_SHARE = 0.25
 REST_LIMIT_SECONDS = 120
 LONG_VALUE = b"x" * 20_000_000
 KV = "flaredb.v1.PublicKv"
+REFLECTION = "grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
 OK, RESOURCE_EXHAUSTED, OUT_OF_RANGE, DEADLINE_EXCEEDED = 0, 8, 11, 4
 
 WIDE_ROWS = """CREATE TABLE w (id int PRIMARY KEY, v text);
@@ -252,6 +253,21 @@ def unfinished_writes(connections):
     return case
 
 
+def open_streams(method, body, connections):
+    """The case of many calls whose requests do not end, and whose answers are not read."""
+
+    def case(trial):
+        store_values(trial, 0)
+        for _ in range(connections):
+            channel = trial.channel(reads=False)
+            for _ in range(3 * trial.clients):
+                channel.start(method, body, ends=False)
+            channel.send_all()
+        check_kv_neighbour(trial)
+
+    return case
+
+
 def empty_changes(trial):
     """Two bytes of a request become 64 when they are decoded."""
     call = store_values(trial, 0).call(f"{KV}/Write", encode({1: "n"}) + encode({2: b""}) * 4_000_000)
@@ -391,6 +407,8 @@ CASES = {
     "kv-unfinished-writes": unfinished_writes(connections=1),
     "kv-unfinished-connections": unfinished_writes(connections=None),
     "kv-empty-changes": empty_changes,
+    "admin-unfinished": open_streams("flaredb.v1.Admin/ListRegions", prefixed(bytes(16_000))[:-1], connections=24),
+    "reflection-unread": open_streams(REFLECTION, prefixed(encode({4: "flaredb.v1.Kv"})) * 50, connections=2),
     "flight-unread": unread_flight,
     "flight-wide-row": wide_flight_row,
     "flight-unfinished": unfinished_flight,

@@ -154,10 +154,11 @@ fn serve_call(
     let window_bytes = if request.uri().path() == DO_PUT { WINDOW_BYTES as usize } else { 0 };
     let cost = CallCost {
         call_bytes: CALL_BYTES + window_bytes,
-        // A session's group pays for its calls.
-        assured_calls: usize::MAX,
+        // A session's group pays for its calls. A login belongs to no tenant, and waits for its password's check.
+        assured_calls: if needs_token { usize::MAX } else { 1 },
         max_message_bytes: MESSAGE_BYTES,
         message_copies: MESSAGE_COPIES,
+        counts_short_messages: false,
     };
     async move {
         let mut charge = MemoryCharge::default();

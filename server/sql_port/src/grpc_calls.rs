@@ -56,8 +56,8 @@ const STALL_POLL: Duration = Duration::from_millis(500);
 /// The size of the slices in which HTTP/2 gets an answer. It sends the answers of a connection in turns, so with larger
 /// slices a steady reader of many answers would finish none for seconds.
 const SLICE_BYTES: usize = 32 << 10;
-/// How long an answer waits for memory.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
+/// How long an answer or a short message waits for memory.
+const ROOM_WAIT: Duration = Duration::from_secs(10);
 /// An [`AnswerCharge`] of at most this many bytes is not held back for the sake of others.
 const SHORT_ANSWER_BYTES: usize = 32 << 10;
 /// Beyond this many calls of a connection, surplus ones leave room for requests, as answers do.
@@ -65,7 +65,7 @@ const MANY_CALLS: usize = 64;
 
 /// The number of calls of the process that exceed the [`CallCost::assured_calls`] of their connections.
 static SURPLUS_CALLS: AtomicUsize = AtomicUsize::new(0);
-/// Grows whenever an [`AnswerCharge`] or a surplus call finds no room on the node.
+/// Grows whenever an [`AnswerCharge`], a short message or a surplus call finds no room on the node.
 static SHORTAGES: AtomicU64 = AtomicU64::new(0);
 
 /// Returns the bytes of answers above which a connection gets no further long ones. Surplus calls get three times that.
@@ -82,7 +82,8 @@ pub fn out_of_memory(error: &SqlError) -> Status {
 /// What the calls of a service take.
 #[derive(Clone, Copy, Debug)]
 pub struct CallCost {
-    /// The bytes that are charged for as long as a call lasts. With 0, a call with short messages is never refused.
+    /// The bytes that are charged for as long as a call lasts. With 0, an assured call with short messages is never
+    /// refused.
     pub call_bytes: usize,
     /// A connection has more calls than this only while few others do.
     pub assured_calls: usize,
@@ -90,6 +91,15 @@ pub struct CallCost {
     pub max_message_bytes: usize,
     /// How many copies of a message exist while it is handled.
     pub message_copies: usize,
+    /// Whether a short message with many fields waits for room too. Its handler must then not wait for more.
+    pub counts_short_messages: bool,
+}
+
+impl CallCost {
+    /// Returns what it takes to decode and handle `message`, which has its prefix, in bytes.
+    fn handling_bytes(&self, message: &[u8]) -> usize {
+        message.len() * self.message_copies + count_fields(&message[PREFIX_BYTES..]) * DECODED_FIELD_BYTES
+    }
 }
 
 /// The memory that a handler reserves for its answer and the encoded copy. It lasts until the answer has been sent.
@@ -129,18 +139,16 @@ impl AnswerCharge {
         let waiting = async {
             let _head = connection.waiting_answers.lock().await;
             while !self.grow_if_room(bytes) {
-                if !self.is_connection_full() {
-                    if connection.messages.evict_stalled() {
-                        continue;
-                    }
-                    SHORTAGES.fetch_add(1, Relaxed);
+                if self.is_connection_full() {
+                    SystemClock.sleep(ROOM_POLL).await;
+                } else {
+                    connection.demand_room().await;
                 }
-                SystemClock.sleep(ROOM_POLL).await;
             }
         };
 
         let detail = "Other answers, of this connection or of the node, have left no room for this one.";
-        timeout(ANSWER_WAIT, waiting).await.map_err(|_| memory::out_of_memory().with_detail(detail))
+        timeout(ROOM_WAIT, waiting).await.map_err(|_| memory::out_of_memory().with_detail(detail))
     }
 
     /// Returns a response that takes the charge to [`ConnectionMemory::serve`].
@@ -177,6 +185,8 @@ pub struct ConnectionMemory {
     answer_bytes: AtomicUsize,
     /// Only the first answer that waits looks for room, so each connection has the same chance.
     waiting_answers: tokio::sync::Mutex<()>,
+    /// The same for short messages.
+    waiting_messages: tokio::sync::Mutex<()>,
     /// The number of encoded answers that HTTP/2 has not sent completely.
     unsent_answers: AtomicUsize,
     /// The bytes that the client has taken, and [`PROGRESS_BYTES`] for each whole answer. It wraps around.
@@ -192,9 +202,18 @@ impl ConnectionMemory {
             surplus_calls: AtomicUsize::new(0),
             answer_bytes: AtomicUsize::new(0),
             waiting_answers: tokio::sync::Mutex::default(),
+            waiting_messages: tokio::sync::Mutex::default(),
             unsent_answers: AtomicUsize::new(0),
             progress: AtomicUsize::new(0),
         })
+    }
+
+    /// Evicts a stalled message, or else gives stalled connections a moment to give way.
+    async fn demand_room(&self) {
+        if !self.messages.evict_stalled() {
+            SHORTAGES.fetch_add(1, Relaxed);
+            SystemClock.sleep(ROOM_POLL).await;
+        }
     }
 
     /// Completes once the connection must be closed, because the memory of its unread answers is needed.
@@ -229,8 +248,7 @@ impl ConnectionMemory {
         charge: MemoryCharge,
         handler: impl FnOnce(Request<Body>) -> F,
     ) -> Response<Body> {
-        let messages = self.messages.clone();
-        let call = match Call::admit(self, cost, charge) {
+        let call = match Call::admit(Arc::clone(&self), cost, charge) {
             Ok(call) => Arc::new(call),
             Err(error) => return out_of_memory(&error).into_http(),
         };
@@ -239,7 +257,7 @@ impl ConnectionMemory {
         let message_charge = Arc::new(Mutex::new(call.charge.sibling()));
         let request = request.map(|body| {
             let charge = Arc::clone(&message_charge);
-            Requests { body, input: BytesMut::new(), messages, cost, charge }.into_body()
+            Requests { body, input: BytesMut::new(), connection: self, cost, charge }.into_body()
         });
         let mut response = handler(request).await;
 
@@ -252,7 +270,7 @@ impl ConnectionMemory {
 struct Requests {
     body: Body,
     input: BytesMut,
-    messages: MessageBudget,
+    connection: Arc<ConnectionMemory>,
     cost: CallCost,
     /// Counts the copies of the message that is being handled.
     charge: Arc<Mutex<MemoryCharge>>,
@@ -296,11 +314,15 @@ impl Requests {
                     return Err(truncated());
                 }
             }
-            return Ok(Some(self.input.split_to(bytes).freeze()));
+            let message = self.input.split_to(bytes).freeze();
+            if self.cost.counts_short_messages {
+                self.charge_short_message(&message).await?;
+            }
+            return Ok(Some(message));
         }
 
         let charge = self.charge.lock().sibling();
-        let mut message = LongMessage::new(&self.messages, charge, self.input[0], bytes);
+        let mut message = LongMessage::new(&self.connection.messages, charge, self.input[0], bytes);
         while !message.receive(&mut self.input) && !message.is_lost() {
             if !self.fill().await? {
                 return Err(truncated());
@@ -309,6 +331,26 @@ impl Requests {
         let message = message.into_bytes().map_err(|skipped| out_of_memory(&skipped.into()))?.freeze();
         self.charge_copies(&message).await?;
         Ok(Some(message))
+    }
+
+    /// Charges a short message that takes more than its call has paid for. It can wait, so it leaves room for long ones.
+    async fn charge_short_message(&mut self, message: &Bytes) -> Result<(), Status> {
+        let bytes = self.cost.handling_bytes(message);
+        if bytes <= CALL_BYTES {
+            return Ok(());
+        }
+
+        let connection = &self.connection;
+        let mut charge = self.charge.lock().sibling();
+        let waiting = async {
+            let _head = connection.waiting_messages.lock().await;
+            while !(charge.leaves_room(bytes) && charge.resize_if_room(bytes)) {
+                connection.demand_room().await;
+            }
+        };
+        timeout(ROOM_WAIT, waiting).await.map_err(|_| out_of_memory(&memory::out_of_memory()))?;
+        *self.charge.lock() = charge;
+        Ok(())
     }
 
     /// Charges what it takes to decode and handle `message`, in the place of the message before it.
@@ -320,9 +362,9 @@ impl Requests {
         };
         charge.set(message.len());
 
-        let field_bytes = count_fields(&message[PREFIX_BYTES..]) * DECODED_FIELD_BYTES;
-        let bytes = message.len() * self.cost.message_copies + field_bytes;
-        self.messages.make_room(&mut charge, bytes, DECODING_WAIT).await.map_err(|error| out_of_memory(&error))?;
+        let bytes = self.cost.handling_bytes(message);
+        let charged = self.connection.messages.make_room(&mut charge, bytes, DECODING_WAIT).await;
+        charged.map_err(|error| out_of_memory(&error))?;
         *self.charge.lock() = charge;
         Ok(())
     }
@@ -352,16 +394,17 @@ impl Call {
         let other_calls = connection.calls.fetch_add(1, Relaxed);
         let is_surplus = other_calls >= cost.assured_calls;
         let mut call = Call { connection, charge, is_surplus };
+        let bytes = if is_surplus { cost.call_bytes.max(CALL_BYTES) } else { cost.call_bytes };
 
         if is_surplus {
             call.connection.surplus_calls.fetch_add(1, Relaxed);
             let are_too_many = SURPLUS_CALLS.fetch_add(1, Relaxed) >= 3 * connection_answer_limit() / CALL_BYTES;
-            if are_too_many || (other_calls >= MANY_CALLS && !call.charge.leaves_room(cost.call_bytes)) {
+            if are_too_many || (other_calls >= MANY_CALLS && !call.charge.leaves_room(bytes)) {
                 SHORTAGES.fetch_add(1, Relaxed);
                 return Err(memory::out_of_memory().with_detail("This node has too many calls at a time."));
             }
         }
-        call.charge.try_resize(cost.call_bytes)?;
+        call.charge.try_resize(bytes)?;
         Ok(call)
     }
 }

@@ -23,11 +23,25 @@ use super::incoming::Caller;
 pub(super) const PUBLIC_MESSAGE_BYTES: usize = kv::space::BATCH_BYTES_MAX + (1 << 20);
 
 /// A Write exists as its message, as the records of its transaction, and as proposals.
-const CLIENT_COST: CallCost =
-    CallCost { call_bytes: CALL_BYTES, assured_calls: 8, max_message_bytes: PUBLIC_MESSAGE_BYTES, message_copies: 3 };
-/// An administrator's short calls are served however full the node is.
-const ADMIN_COST: CallCost =
-    CallCost { call_bytes: 0, assured_calls: usize::MAX, max_message_bytes: MESSAGE_BYTES_MAX, message_copies: 2 };
+const CLIENT_COST: CallCost = CallCost {
+    call_bytes: CALL_BYTES,
+    assured_calls: 8,
+    max_message_bytes: PUBLIC_MESSAGE_BYTES,
+    message_copies: 3,
+    counts_short_messages: false,
+};
+/// A Write keeps its keys until it has committed.
+const WRITE_COST: CallCost = CallCost { counts_short_messages: true, ..CLIENT_COST };
+/// A stream of reflection computes some descriptions of files ahead of its client.
+const REFLECTION_COST: CallCost = CallCost { call_bytes: 512 << 10, assured_calls: 1, ..CLIENT_COST };
+/// An administrator's first short calls are served however full the node is.
+const ADMIN_COST: CallCost = CallCost {
+    call_bytes: 0,
+    assured_calls: 16,
+    max_message_bytes: MESSAGE_BYTES_MAX,
+    message_copies: 2,
+    counts_short_messages: false,
+};
 
 /// How long a client's call may take with the arrival of its request. The KV service answers in half of that.
 const LONGEST_CLIENT_CALL: Duration = Duration::from_secs(40);
@@ -84,7 +98,12 @@ where
             return memory.serve(request, ADMIN_COST, MemoryCharge::default(), handler).map(Ok).boxed();
         }
 
-        let call = timeout(LONGEST_CLIENT_CALL, memory.serve(request, CLIENT_COST, MemoryCharge::default(), handler));
+        let cost = match request.uri().path() {
+            "/flaredb.v1.PublicKv/Write" => WRITE_COST,
+            path if path.starts_with("/grpc.reflection.") => REFLECTION_COST,
+            _ => CLIENT_COST,
+        };
+        let call = timeout(LONGEST_CLIENT_CALL, memory.serve(request, cost, MemoryCharge::default(), handler));
         let late = |_| Status::deadline_exceeded("the request has not arrived in time").into_http();
         call.map(move |answer| Ok(answer.unwrap_or_else(late))).boxed()
     }
