@@ -345,7 +345,10 @@ impl IndexExpressions {
                     pg::eval::class_terms::scalar(key.gives().pg_type.oid(), &value)?.into_iter().collect()
                 }
             };
-            entries.extend(terms.iter().map(|term| IndexCodec::term(at, term)));
+            for term in &terms {
+                pg::interrupt::allocate(2 * size_of::<Datum>() + term.len())?;
+                entries.push(IndexCodec::term(at, term));
+            }
         }
         Ok(entries)
     }

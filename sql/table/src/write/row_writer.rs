@@ -111,6 +111,7 @@ impl<'a> RowWriter<'a> {
                 if entry.unique && !reserved.contains(&entry.key) {
                     self.pending.add_new(self.txn, &entry.key, &key);
                 }
+                pg::interrupt::allocate(entry.key.len())?;
                 self.put_entry(index, entry, row)?;
             }
         }
@@ -134,6 +135,7 @@ impl<'a> RowWriter<'a> {
 
         for index in &self.target.indexes {
             for entry in self.entries(index, row, key)? {
+                pg::interrupt::allocate(entry.key.len())?;
                 self.delete_entry(index, entry)?;
             }
         }
@@ -196,6 +198,7 @@ impl<'a> RowWriter<'a> {
                 if entry.unique {
                     new.freed_keys.push(entry.key.clone());
                 }
+                pg::interrupt::allocate(entry.key.len())?;
                 self.delete_entry(index, entry)?;
             }
         }
@@ -222,6 +225,7 @@ impl<'a> RowWriter<'a> {
             if entry.unique {
                 self.pending.add_new(self.txn, &entry.key, &new.key);
             }
+            pg::interrupt::allocate(entry.key.len())?;
             self.put_entry(&self.target.indexes[at], entry, row)?;
         }
         Ok(update)
