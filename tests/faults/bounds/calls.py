@@ -65,14 +65,15 @@ class Samples:
 
         table = f'"samples_{type_name}"'
         type_sql = "varbit" if type_name == "bit" else f'"{type_name}"'
-        if not self.run(f"CREATE TABLE {table} (id int PRIMARY KEY, value {type_sql})"):
-            return []
+        has_table = self.run(f"CREATE TABLE {table} (id int PRIMARY KEY, value {type_sql})")
 
         made = []
         for number, (shape, template) in enumerate(self._templates(type_name)):
             expression = f"({template.replace('{n}', str(self.size))})::{type_sql}"
-            if self.run(f"INSERT INTO {table} SELECT {number}, {expression}"):
+            if has_table and self.run(f"INSERT INTO {table} SELECT {number}, {expression}"):
                 made.append(Sample(shape, expression, f"(SELECT value FROM {table} WHERE id = {number})"))
+            elif not has_table and self.run(f"SELECT ({expression})::text"):
+                made.append(Sample(shape, expression, expression))
         return made
 
     def _wrapped(self, type_name, form):
