@@ -37,7 +37,9 @@ USER_CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home(
 CACHE = pathlib.Path(os.environ.get("FLAREDB_CACHE_DIR") or USER_CACHE / "flaredb")
 # A message below the level of an error, with the lines that continue it.
 NOTICE = re.compile(
-    r"^(?:NOTICE|WARNING|INFO):  .*\n(?:(?:DETAIL:  |HINT:  |CONTEXT:  |drop cascades to ).*\n)*", re.MULTILINE
+    r"^(?:NOTICE|WARNING|INFO):  .*\n(?:LINE \d+: .*\n *\^\n)?"
+    r"(?:(?:DETAIL:  |HINT:  |QUERY:  |CONTEXT:  |drop cascades to ).*\n)*",
+    re.MULTILINE,
 )
 # A function that the file defines to return a plan or a part of one. The group is its name.
 PLAN_FUNCTION = re.compile(r"\bcreate\s+(?:or\s+replace\s+)?function\s+(\w+).*\bexplain\b", re.IGNORECASE | re.DOTALL)
