@@ -43,7 +43,7 @@ SECTION_ROUND_TRIPS = 25
 # A block with more statements is printed only as a whole.
 LISTED_STATEMENTS = 8
 # The layout of keys (proto/src/keyspace.rs), and the `relfilenode` of the storage id 0.
-SQL_KEYSPACE, FIRST_FILE_NODE = 1, 16_384
+SQL_KEYSPACE, FIRST_FILE_NODE = 1, 3_000_000_000
 # With this seed, a terminal's first transactions are of all five kinds.
 TPCC_SEED = 1562
 # The limit and the aim for taking ten jobs on more than three nodes.

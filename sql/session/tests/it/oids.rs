@@ -63,6 +63,22 @@ async fn all_oids(session: &mut LocalSession) -> Vec<u32> {
 }
 
 #[tokio::test]
+async fn a_file_node_leads_back_to_its_relation() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    run(&mut session, "CREATE TABLE first (a int); CREATE TEMP TABLE passing (a int)").await;
+    let file_nodes = "SELECT relfilenode::text FROM pg_class WHERE relname IN ('first', 'passing') ORDER BY relname";
+    let file_nodes = Vec::from_iter(run(&mut session, file_nodes).await.iter().map(|n| n.parse::<u32>().expect(n)));
+    assert!(file_nodes.iter().all(|file_node| pg::oids::is_reserved(*file_node)), "{file_nodes:?}");
+
+    run(&mut session, OBJECTS).await;
+    let misled = "
+        SELECT count(*)::text FROM pg_class WHERE relfilenode <> 0 AND relnamespace = 'public'::regnamespace
+            AND pg_filenode_relation(0, relfilenode)::oid IS DISTINCT FROM oid";
+    assert_eq!(run(&mut session, misled).await, ["0"]);
+}
+
+#[tokio::test]
 async fn a_second_cycle_skips_the_oids_in_use() {
     let local = local();
     let mut session = connect(&node(&local).await);

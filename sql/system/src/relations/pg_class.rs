@@ -1,6 +1,6 @@
 //! `pg_class`: tables, indexes, sequences, views and composite types.
 
-use std::sync::LazyLock;
+use std::{ops::Range, sync::LazyLock};
 
 use catalog::{
     CatalogSnapshot, TableDescriptor,
@@ -231,10 +231,16 @@ fn ttl_option(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Option<Str
     Some(format!("\"{}={expression}\"", catalog::descriptor::ttl::EXPIRATION_EXPRESSION))
 }
 
-/// Returns `relfilenode`, which changes with the table's storage id and is never 0.
+/// Returns a table's `relfilenode`, which changes with its storage id.
+///
+/// Other relations show their oid, so the number is among the [reserved](pg::oids::RESERVED) oids, which no relation
+/// has. Temporary tables draw their storage ids from another counter, so they have a range of their own.
 fn file_node(table: &TableDescriptor) -> u32 {
-    let first = u64::from(pg::oids::FIRST_USER);
-    (first + table.storage_id % (u64::from(u32::MAX) - first)) as u32
+    const PERMANENT_NODES: Range<u32> = 3_000_000_000..3_200_000_000;
+    const TEMPORARY_NODES: Range<u32> = PERMANENT_NODES.end..3_300_000_000;
+
+    let nodes = if table.schema.starts_with(TEMPORARY) { TEMPORARY_NODES } else { PERMANENT_NODES };
+    nodes.start + (table.storage_id % u64::from(nodes.end - nodes.start)) as u32
 }
 
 /// Returns the table's parameters as `name=value`.
