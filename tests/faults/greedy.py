@@ -232,7 +232,7 @@ def slow_reader(trial):
     try:
         check_kv_neighbour(trial)
         status = trial.channel().call(f"{KV}/Read", read_request()).status
-        trial.checks.holds("a neighbour reads 10 MiB", status == OK, status)
+        trial.checks.holds("a neighbour reads 10 MiB", status == OK, f"status {status}")
         trial.checks.holds("the reader keeps its connection", reader.is_alive())
     finally:
         is_over.set()
