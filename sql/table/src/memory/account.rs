@@ -383,7 +383,11 @@ impl Account {
     fn is_in_modest_group(&self, meter: &dyn Meter, more: usize, now: Duration) -> bool {
         let Some(group) = self.group() else { return false };
         let promised_bytes = PROMISES.lock().bytes_of_group(self.group_address(), now);
-        group.transaction_bytes().saturating_add(promised_bytes).saturating_add(more) <= meter.limit_bytes() / 8
+        let own_bytes = self.group_bytes.load(Relaxed) as usize;
+        let bytes_of_others = group.transaction_bytes().saturating_sub(own_bytes).saturating_add(promised_bytes);
+
+        // What a statement asks for includes a generous prediction, so its own need counts half.
+        bytes_of_others.saturating_add(own_bytes.saturating_add(more) / 2) <= meter.limit_bytes() / 8
     }
 
     fn group_address(&self) -> usize {

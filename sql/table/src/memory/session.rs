@@ -259,6 +259,21 @@ impl KeptMemory {
         Ok(memory)
     }
 
+    /// Like [`Self::try_new`], for the parameters of a request. Like its message, they are granted to a group that keeps
+    /// little whatever other groups keep, while the process has memory.
+    pub fn try_for_request(bytes: usize) -> SqlResult<Self> {
+        let mut memory = KeptMemory::default();
+        let Err(shortage) = memory.grow_to(bytes, None) else { return Ok(memory) };
+
+        let group_bytes = memory.session.as_ref().map_or(0, |session| session.group.kept_bytes());
+        let keeps_little = group_bytes + bytes <= process::limit_bytes() / 16;
+        if shortage != Shortage::Share || !keeps_little || !process::has_room(bytes, 0, false) {
+            return Err(memory.refuse(shortage));
+        }
+        memory.set(bytes);
+        Ok(memory)
+    }
+
     /// Returns the bytes that it counts.
     pub fn bytes(&self) -> usize {
         self.bytes

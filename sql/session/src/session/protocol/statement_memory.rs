@@ -100,7 +100,13 @@ impl Portal {
 
         let bytes = bytes + parameter_bytes + statement_bytes;
         let frees_memory = self.plan.frees_memory() && bytes <= GUARANTEED_SESSION_BYTES;
-        self.memory = if frees_memory { KeptMemory::try_from_reserve(bytes)? } else { KeptMemory::try_new(bytes)? };
+        self.memory = if frees_memory {
+            KeptMemory::try_from_reserve(bytes)?
+        } else if name.is_empty() {
+            KeptMemory::try_for_request(bytes)?
+        } else {
+            KeptMemory::try_new(bytes)?
+        };
         Ok(())
     }
 }
