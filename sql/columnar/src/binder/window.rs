@@ -146,6 +146,13 @@ impl Binder<'_> {
             return Ok(None);
         };
 
+        // The result repeats a value of the argument, and only the window's input is checked for long ones.
+        let is_long = matches!(data_type(form), arrow::datatypes::DataType::Utf8 | arrow::datatypes::DataType::Binary);
+        let is_computed = !matches!(args.first(), Some(Df::Column(_) | Df::Literal(..)));
+        if is_long && is_computed && !matches!(name, "lag" | "lead") {
+            return Ok(None);
+        }
+
         let partition_by = clause
             .partition
             .iter()
