@@ -68,12 +68,14 @@ pub fn of(type_oid: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
         Value::TsVector(lexemes) => lexemes.iter().map(|lexeme| truncated_term(&[lexeme.word.as_bytes()])).collect(),
         Value::Array(array) => {
             let element = crate::tree::element_type(type_oid);
-            array
-                .values
-                .iter()
-                .flatten()
-                .map(|value| Ok(truncated_term(&[&stored::encode(element, value)?])))
-                .collect::<Result<_>>()?
+            // Collecting a set would sort all terms without a check.
+            let mut terms = BTreeSet::new();
+            for value in array.values.iter().flatten() {
+                let term = truncated_term(&[&stored::encode(element, value)?]);
+                interrupt::allocate(size_of::<Vec<u8>>() + term.len())?;
+                terms.insert(term);
+            }
+            terms
         }
         _ => BTreeSet::new(),
     })
