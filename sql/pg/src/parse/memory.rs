@@ -7,7 +7,7 @@
 use std::sync::OnceLock;
 
 use rupg_common::Result;
-use rupg_sql::Lexer;
+use rupg_sql::{Lexer, character, token};
 
 use super::parsed::{ParsedStatement, parse};
 
@@ -32,7 +32,8 @@ pub fn install_room_check(check: RoomCheck) {
 
 /// Fails with 53200 if the process lacks the memory to parse and plan `text`.
 pub fn check_room_to_parse(text: &str) -> Result<()> {
-    if text.len() < MIN_CHECKED_BYTES {
+    let is_long = text.len() >= MIN_CHECKED_BYTES;
+    if !is_long && !may_assign_columns(text) {
         return Ok(());
     }
     let Some(check_room) = ROOM_CHECK.get() else { return Ok(()) };
@@ -40,7 +41,68 @@ pub fn check_room_to_parse(text: &str) -> Result<()> {
     // The lexer copies strings, so it needs room itself.
     let text_bytes = text.len() * TEXT_COPIES;
     check_room(text_bytes)?;
-    check_room(text_bytes + token_count(text) * BYTES_PER_TOKEN)
+    let token_bytes = if is_long { token_count(text) * BYTES_PER_TOKEN } else { 0 };
+    let copied_bytes = if may_assign_columns(text) { copied_source_bytes(text) } else { 0 };
+    check_room(text_bytes + token_bytes + copied_bytes)
+}
+
+/// Returns whether the text has `) =`, perhaps with a comment between the two.
+fn may_assign_columns(text: &str) -> bool {
+    text.split(')').skip(1).any(|rest| rest.trim_start().starts_with(['=', '-', '/']))
+}
+
+/// A pair of parentheses or brackets, or the whole text.
+#[derive(Clone, Copy, Default)]
+struct Level {
+    /// How often the grammar copies the level as a whole, and its current item.
+    copies: f64,
+    item_copies: f64,
+    commas: u32,
+    is_after_set: bool,
+    is_column_list: bool,
+}
+
+/// Estimates the bytes of the copies that the grammar makes for `SET (a, b, …) = source`: one for each column.
+fn copied_source_bytes(text: &str) -> usize {
+    const MAX_BYTES: f64 = 1e15;
+    let is_any = |kind: u16, characters: &[u8]| characters.iter().any(|other| Some(kind) == character(*other));
+
+    let mut lexer = Lexer::new(text);
+    let mut level = Level { copies: 1.0, item_copies: 1.0, ..Level::default() };
+    let mut outer_levels = Vec::new();
+    let mut closed_columns = None;
+    let mut previous = 0;
+    let mut bytes = 0.0_f64;
+    while let Some(next) = lexer.next_token().ok().filter(|next| next.kind != 0) {
+        let columns = closed_columns.take();
+        if is_any(next.kind, b"([") {
+            let is_column_list = level.is_after_set && (previous == token::SET || is_any(previous, b","));
+            let copies = level.item_copies;
+            outer_levels.push(level);
+            level = Level { copies, item_copies: copies, is_column_list, ..Level::default() };
+        } else if is_any(next.kind, b")]") {
+            closed_columns = level.is_column_list.then_some(level.commas + 1);
+            level = outer_levels.pop().unwrap_or(level);
+        } else if is_any(next.kind, b",") {
+            level.commas += 1;
+            level.item_copies = level.copies;
+        } else if is_any(next.kind, b";") || [token::WHERE, token::RETURNING].contains(&next.kind) {
+            level.is_after_set = false;
+            level.item_copies = level.copies;
+        } else if next.kind == token::SET {
+            level.is_after_set = true;
+        } else if let Some(columns) = columns.filter(|_| is_any(next.kind, b"=")) {
+            level.item_copies = level.copies * f64::from(columns);
+        }
+
+        bytes += (level.item_copies - 1.0) * (TREE_BYTES_PER_TOKEN + next.end - next.start) as f64;
+        previous = next.kind;
+        // The parser refuses a deeper text.
+        if outer_levels.len() > crate::stack::MAX_PARSE_DEPTH {
+            break;
+        }
+    }
+    bytes.min(MAX_BYTES) as usize
 }
 
 /// Like [`parse`], for a text that has not been checked yet. Also fails like [`check_room_to_parse`].
@@ -58,4 +120,15 @@ pub fn parse_tree_bytes(text: &str) -> usize {
 fn token_count(text: &str) -> usize {
     let mut lexer = Lexer::new(text);
     std::iter::from_fn(|| lexer.next_token().ok().map(|token| token.kind)).take_while(|kind| *kind != 0).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_source_of_several_columns_counts_as_copied() {
+        assert_eq!(copied_source_bytes("SELECT 1, (a, b) = (1, 2); UPDATE t SET a = 1 WHERE (a, b) = (1, 2)"), 0);
+        assert_eq!(copied_source_bytes("UPDATE t SET (a, b, c) = x, d = 1"), 2 * 2 * (TREE_BYTES_PER_TOKEN + 1));
+    }
 }
