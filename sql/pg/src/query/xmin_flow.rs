@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use rupg_common::{Error, Result};
+use rupg_common::{Error, Result, SqlState};
 use rupg_types::oid;
 
 use super::row_versions::{TRANSACTION_FUNCTIONS, XMIN};
@@ -90,11 +90,11 @@ impl Statement {
             has_read_xmin: false,
             has_xmin_parameter: parameters.contains(&Taint::Xmin),
             refusal: None,
-            stack_error: None,
+            fatal_error: None,
         };
         let result = flow.visit_statement(&self.query, parameters.iter().map(|taint| *taint != Taint::Clean).collect());
         let taint = flow.taint();
-        if let Some(error) = flow.stack_error.or(flow.refusal) {
+        if let Some(error) = flow.fatal_error.or(flow.refusal) {
             return Err(error);
         }
 
@@ -150,8 +150,8 @@ struct TaintAnalysis<'a> {
     has_xmin_parameter: bool,
     /// The error for the first unsupported use.
     refusal: Option<Error>,
-    /// The error of a call that was nested too deeply. No further function is visited after it.
-    stack_error: Option<Error>,
+    /// The error of a call that was nested too deeply, or was interrupted. No further function is visited after it.
+    fatal_error: Option<Error>,
 }
 
 fn is_tainted_at(taints: &[bool], at: usize) -> bool {
@@ -468,7 +468,7 @@ impl TaintAnalysis<'_> {
         let is_out_of_reach = self.call_depth >= CHECKED_CALL_LEVELS && self.runtime.host().statements().is_none();
         if self.call_results.contains_key(&key)
             || is_out_of_reach
-            || self.stack_error.is_some()
+            || self.fatal_error.is_some()
             || !(oids::is_user_defined(call.oid) || result[0])
         {
             return Some(self.call_results.get(&key).cloned().unwrap_or(result));
@@ -477,7 +477,7 @@ impl TaintAnalysis<'_> {
         let _guard = match StackGuard::enter() {
             Ok(guard) => guard,
             Err(error) => {
-                self.stack_error = Some(error);
+                self.fatal_error = Some(error);
                 return Some(result);
             }
         };
@@ -486,7 +486,15 @@ impl TaintAnalysis<'_> {
         self.call_results.insert(key.clone(), result.clone());
         let types = Vec::from_iter(arguments.iter().take(function.input_types.len()).map(|argument| argument.ty));
         self.call_depth += 1;
-        for query in self.catalog.function_body(&function, &types, self.runtime.session_snapshot).unwrap_or_default() {
+        let body = self.catalog.function_body(&function, &types, self.runtime.session_snapshot);
+        // Any other error is raised again when the function runs.
+        if let Err(error) = &body
+            && [SqlState::OUT_OF_MEMORY, SqlState::QUERY_CANCELED].contains(&error.state())
+        {
+            self.fatal_error = Some(error.clone());
+        }
+
+        for query in body.unwrap_or_default() {
             result = self.visit_statement(&query, taints.clone());
         }
         self.call_depth -= 1;

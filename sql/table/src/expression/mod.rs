@@ -343,7 +343,7 @@ impl Expression {
         // Other statements get the result from a cache, and an index matches no query without it. So after an
         // interrupt, constants of a usual cost are still folded.
         let folded = match pg::interrupt::watched(attempt) {
-            (Err(_), true) => pg::interrupt::checked(folding_allowance(), attempt),
+            (Err(_), true) => pg::interrupt::checked(folding_allowance(), || pg::interrupt::abortable(attempt)),
             (folded, _) => folded,
         };
         folded.unwrap_or_else(|_| expr.clone())
