@@ -40,6 +40,21 @@ async fn a_statement_that_wants_too_much_gets_53200() {
 }
 
 #[tokio::test]
+async fn a_join_that_repeats_a_long_value_leaves_the_columnar_engine() {
+    let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
+    cluster.wait_ready().await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.unwrap();
+    rows(&client, "CREATE TABLE wide AS SELECT repeat('x', 200000) AS body").await;
+    rows(&client, "CREATE TABLE many AS SELECT generate_series(1, 5000) AS n; SET flaredb.columnar = 'force'").await;
+
+    // One batch of the join would take 1 GB.
+    assert_eq!(rows(&client, "SELECT sum(octet_length(body || n)) FROM wide, many").await, "1000018893");
+    let peak = mib(node, "VmHWM:") - mib(node, "RssFile:");
+    assert!(peak <= 512, "{peak} MiB");
+}
+
+#[tokio::test]
 async fn a_body_or_a_generated_statement_that_is_too_long_to_parse_gets_53200() {
     let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
     cluster.wait_ready().await;
