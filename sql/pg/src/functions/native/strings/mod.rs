@@ -26,10 +26,11 @@ pub(super) const ENTRIES: &[Entry] = &[
         "chr to_bin32 to_bin64 to_oct32 to_oct64 to_hex32 to_hex64 int2_bytea int4_bytea int8_bytea uuid_bytea
          name_text name_bpchar char_text char_bpchar booltext unicode_version icu_unicode_version",
     ),
+    Entry::cost(Cost::Linear(0), "textlen bpcharlen"),
     // Comparisons and digests
     Entry::cost(
         Cost::Linear(1),
-        "textlen bpcharlen texteq textne text_lt text_le text_gt text_ge bttextcmp text_starts_with text_pattern_lt
+        "texteq textne text_lt text_le text_gt text_ge bttextcmp text_starts_with text_pattern_lt
          text_pattern_le text_pattern_ge text_pattern_gt bttext_pattern_cmp nameeqtext namelttext nameletext
          namegetext namegttext namenetext texteqname textltname textlename textgename textgtname textnename
          btnametextcmp bttextnamecmp text_larger text_smaller bpchareq bpcharlt bpcharle bpchargt bpcharge bpcharne
