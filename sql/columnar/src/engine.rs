@@ -100,6 +100,17 @@ fn catch_panic<T>(plan: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
     outcome.inspect_err(|error| tracing::debug!(%error, "the columnar engine declines a block"))
 }
 
+/// Returns whether the process uses over 13/16 of its limit, without caches. The batches in flight cannot spill, and may
+/// take 100 MB for wide rows. The row executor needs almost none.
+fn is_node_nearly_full() -> bool {
+    let Some(meter) = table::memory::meter() else { return false };
+    let is_above = || meter.pressure(0).1 > meter.limit_bytes() / 16 * 13;
+    is_above() && {
+        meter.release_free_pages();
+        is_above()
+    }
+}
+
 /// A logical plan and the types of its columns.
 type TypedPlan = (Arc<OptimizedPlan>, Vec<ColumnType>);
 
@@ -133,6 +144,10 @@ impl BlockPlan {
     }
 
     fn new_run(&self, mut input: ColumnarInput) -> SqlResult<Box<dyn ColumnarRun>> {
+        if is_node_nearly_full() {
+            return Err(table::memory::out_of_memory());
+        }
+
         let (logical, column_types) = self.logical_plan(&input.arguments, &input.session_snapshot)?;
         // The planner has seen the plan for other arguments, which may have made a join needless.
         if cost::nested_loops(&logical.plan) > input.max_nested_loops {
