@@ -90,15 +90,11 @@ fn each_mistake_has_its_error() {
 }
 
 #[test]
-fn deep_long_and_multiplied_patterns_are_too_complex() {
-    let deep = format!("(?#[){}", "(".repeat(6_000));
-    let refuse_all = move || {
-        for source in [&deep, &"(a)".repeat(20_001), "(?:(?:a{255}){255}){255}"] {
-            assert_eq!(invalid(source), Some(Invalid::TooComplex));
-        }
-    };
-    // Tests are not optimised, so their frames are several times as large as a server's.
-    std::thread::Builder::new().stack_size(128 << 20).spawn(refuse_all).unwrap().join().unwrap();
+fn long_and_multiplied_patterns_are_too_complex() {
+    // The script `expressions/patterns.sql` has deep ones, which need the stack of a server's thread.
+    for source in [&"(a)".repeat(20_001), "(?:(?:a{255}){255}){255}"] {
+        assert_eq!(invalid(source), Some(Invalid::TooComplex));
+    }
 }
 
 #[test]
