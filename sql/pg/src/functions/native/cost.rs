@@ -78,7 +78,8 @@ impl Estimate {
     pub(crate) fn admit(self) -> Result<()> {
         if self.steps > MAX_UNCHECKED_STEPS {
             let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the arguments are too large for this function");
-            return Err(error.with_detail("The call would run for long, and could not be cancelled."));
+            let error = error.with_detail("The call would run for long, and could not be cancelled.");
+            return Err(error.with_hint("Call it with shorter arguments."));
         }
         interrupt::step(self.steps as usize)?;
         interrupt::allocate(self.bytes as usize)

@@ -170,7 +170,9 @@ pub(super) fn is_contained(call: &Call<'_>, arguments: &[Value]) -> Result<Value
 
 /// Implements `@>` and `<@` of an element and a multirange, which is the argument at `AT`.
 pub(super) fn has_element<const AT: usize>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let ([_, _], Some(types)) = (arguments, call.args.get(AT..)) else { return Err(wrong_arguments()) };
+    let [_, _] = arguments else { return Err(wrong_arguments()) };
+    let types = call.args.get(AT..).ok_or_else(wrong_arguments)?;
+
     let element = [false, true].map(|is_after| Cut::Beside { value: &arguments[1 - AT], is_after });
     Sweep::new(types, spans(&arguments[AT])?, iter::once(element)).has_common().map(Value::Bool)
 }
