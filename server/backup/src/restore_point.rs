@@ -101,14 +101,16 @@ impl RestorePlan {
         }
 
         let chosen =
-            timeline::covering_segments(&segments, Span { since, until: ts }).map_err(|shortfall| match shortfall {
-                CoverageError::End(end) => refusal(format!("no change log follows {}", text(end))),
-                CoverageError::Gap(gap) => refusal(format!(
-                    "the change log has a gap from {} to {}; {} is missing",
-                    text(gap.since),
-                    text(gap.until),
-                    format::segment_path(gap)
-                )),
+            timeline::segments_to_restore(&segments, &backups, Span { since, until: ts }).map_err(|shortfall| {
+                match shortfall {
+                    CoverageError::End(end) => refusal(format!("no change log follows {}", text(end))),
+                    CoverageError::Gap(gap) => refusal(format!(
+                        "the change log has a gap from {} to {}; {} is missing",
+                        text(gap.since),
+                        text(gap.until),
+                        format::segment_path(gap)
+                    )),
+                }
             })?;
         Ok(RestorePlan { manifest, ts, clock_history, segments: chosen })
     }

@@ -62,6 +62,22 @@ pub(crate) fn covering_segments(segments: &[Span], span: Span) -> Result<Vec<Spa
     Ok(chosen)
 }
 
+/// Like [`covering_segments`], for a restore. A log that has ended before one of the ascending `backups` has a gap, even
+/// if it has no segment behind that backup yet.
+pub(crate) fn segments_to_restore(
+    segments: &[Span],
+    backups: &[Timestamp],
+    span: Span,
+) -> Result<Vec<Span>, CoverageError> {
+    let next_backup = backups.iter().find(|backup| **backup > span.until);
+    covering_segments(segments, span).map_err(|shortfall| match (shortfall, next_backup) {
+        (CoverageError::End(end), Some(backup)) if !segments.is_empty() => {
+            CoverageError::Gap(Span { since: end, until: *backup })
+        }
+        (shortfall, _) => shortfall,
+    })
+}
+
 /// Returns the oldest of the ascending `backups` that is needed to restore every time from `horizon` on.
 pub(crate) fn oldest_needed_backup(backups: &[Timestamp], horizon: Timestamp) -> Option<Timestamp> {
     backups.iter().rfind(|backup| **backup <= horizon).or(backups.first()).copied()
@@ -83,6 +99,14 @@ mod tests {
         assert_eq!(covering_segments(&log, span(2, 7)), Ok(vec![span(1, 4), span(4, 7)]));
         assert_eq!(covering_segments(&log, span(2, 8)), Err(CoverageError::Gap(span(7, 9))));
         assert_eq!(covering_segments(&log, span(10, 13)), Err(CoverageError::End(Timestamp(12))));
+    }
+
+    #[test]
+    fn a_backup_after_the_end_of_the_log_makes_it_a_gap() {
+        let backups = [2, 9].map(Timestamp);
+        assert_eq!(segments_to_restore(&[span(1, 4)], &backups, span(2, 6)), Err(CoverageError::Gap(span(4, 9))));
+        assert_eq!(segments_to_restore(&[span(1, 4)], &backups, span(9, 11)), Err(CoverageError::End(Timestamp(9))));
+        assert_eq!(segments_to_restore(&[], &backups, span(2, 6)), Err(CoverageError::End(Timestamp(2))));
     }
 
     #[test]
