@@ -13,10 +13,7 @@ use pg::{
     eval::{self, ColumnId, RowEnvironment, Scalar},
     tree::{self, Expr, ExprKind, Volatility},
 };
-use table::{
-    memory,
-    read::arrow_values::{column_of, values_of},
-};
+use table::read::arrow_values::{column_of, values_of};
 
 use super::{
     Binder,
@@ -99,7 +96,7 @@ impl Interpreter {
             // The values are copied into a column that grows, so fail before they alone have filled the memory.
             let before = bytes;
             bytes += eval::value_bytes(&value);
-            if bytes / eval::LARGE_VALUE_BYTES > before / eval::LARGE_VALUE_BYTES {
+            if eval::is_reservation_due(before, bytes) {
                 pg::interrupt::allocate(2 * bytes)?;
             }
             Ok(value)

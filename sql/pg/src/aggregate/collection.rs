@@ -7,8 +7,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Array, Range, Value, oid};
 
 use crate::{
-    Runtime,
-    eval::{self, LARGE_VALUE_BYTES},
+    Runtime, eval,
     extensions::postgis::{clusters, tiles::TileAggregate},
     functions::native::json::normalize,
     values::io::append_json,
@@ -158,7 +157,7 @@ impl CollectingAggregate {
 
         match self.bytes {
             MAX_BYTES.. => Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the result of an aggregate exceeds 1 GB")),
-            bytes if bytes / LARGE_VALUE_BYTES > before / LARGE_VALUE_BYTES => runtime.host().reserve(2 * bytes),
+            bytes if eval::is_reservation_due(before, bytes) => runtime.host().reserve(2 * bytes),
             _ => Ok(()),
         }
     }

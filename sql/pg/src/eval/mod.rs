@@ -69,6 +69,13 @@ pub use subscript::assign_element;
 /// For a function result of at least this size, memory is reserved from the session, which may refuse it.
 pub const LARGE_VALUE_BYTES: usize = 1 << 20;
 
+/// Returns whether a collection that has grown from `before` to `after` bytes must reserve memory. That is the case once
+/// for each [`LARGE_VALUE_BYTES`].
+#[inline]
+pub fn is_reservation_due(before: usize, after: usize) -> bool {
+    after / LARGE_VALUE_BYTES > before / LARGE_VALUE_BYTES
+}
+
 /// Builds the expression that reads a register, that is, one column of the executor's current row.
 pub fn column(id: ColumnId, type_oid: u32, typmod: i32) -> Expr {
     Expr { typmod, ..Expr::new(ExprKind::Var(Var { relation: id.index(), attnum: 1, levels_up: 0 }), type_oid) }

@@ -12,7 +12,7 @@ use catalog::error::{SqlError, SqlResult, sqlstate};
 use pg::{
     Value,
     aggregate::{Accumulator, AggregateFunction, AggregateInput},
-    eval::{LARGE_VALUE_BYTES, copy_of, value_bytes},
+    eval::{copy_of, is_reservation_due, value_bytes},
     window::{PartitionFunction, WindowFunction},
 };
 use planner::plan::{Scalar, Window};
@@ -230,7 +230,7 @@ fn call_over_partition(
         let values = arguments.iter().map(|argument| rows.eval(argument, row)).collect::<SqlResult<Vec<_>>>()?;
         let before = bytes;
         bytes += size_of_val(&values[..]) + values.iter().map(value_bytes).sum::<usize>();
-        if bytes / LARGE_VALUE_BYTES > before / LARGE_VALUE_BYTES {
+        if is_reservation_due(before, bytes) {
             runtime.host().reserve(3 * bytes)?;
         }
         inputs.push(values);

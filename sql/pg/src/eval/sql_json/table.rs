@@ -7,8 +7,8 @@ use rupg_types::{Array, Value};
 use super::query::Passing;
 use crate::{
     eval::{
-        LARGE_VALUE_BYTES,
         compiler::Compiler,
+        is_reservation_due,
         node::{CompiledExpr, EvalScope},
         record_of, value_bytes,
     },
@@ -101,7 +101,7 @@ impl RowCollector<'_> {
         let before = self.bytes;
         self.bytes += value_bytes(&row);
         self.rows.push(Some(row));
-        if self.bytes / LARGE_VALUE_BYTES > before / LARGE_VALUE_BYTES {
+        if is_reservation_due(before, self.bytes) {
             scope.runtime().host().reserve(self.bytes)?;
         }
         Ok(())
