@@ -22,6 +22,7 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use kv::Pd;
+use memory::MemoryCharge;
 use platform::{
     clock::Tasks,
     descriptors::Descriptors,
@@ -32,7 +33,6 @@ use platform::{
         {self},
     },
 };
-use table::memory::MemoryCharge;
 use tokio::{
     net::{TcpListener, TcpStream},
     time::timeout,

@@ -25,11 +25,11 @@ use std::{
     time::Duration,
 };
 
+use memory::MemoryPressure;
 use node::Node;
 use parking_lot::Mutex;
 use platform::{descriptors::Descriptors, memory::resident_bytes};
 use raftstore::engine::rocks::RocksOptions;
-use table::memory::MemoryPressure;
 
 /// The smallest allowed `--memory`, in bytes. With less, a node's fixed overhead would leave nothing for caches and
 /// queries.
@@ -141,7 +141,7 @@ impl Budget {
 
         PROCESS.limit.store(self.bytes, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
-        table::memory::measure_with(&PROCESS);
+        memory::measure_with(&PROCESS);
     }
 }
 
@@ -165,7 +165,7 @@ pub async fn watch() {
             }
         }
         run_jemalloc_command(c"arena.4096.decay");
-        table::memory::Meter::lacks(&PROCESS, 0);
+        memory::Meter::lacks(&PROCESS, 0);
     }
 }
 
@@ -193,7 +193,7 @@ impl ProcessMemory {
     }
 }
 
-impl table::memory::Meter for ProcessMemory {
+impl memory::Meter for ProcessMemory {
     fn pressure(&self, more: usize) -> (MemoryPressure, usize) {
         let used = self.used_bytes();
         let pressure = match used.saturating_add(more) {

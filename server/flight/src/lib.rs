@@ -32,6 +32,7 @@ use arrow_flight::flight_service_server::FlightServiceServer;
 use futures::{FutureExt, future::BoxFuture};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use memory::MemoryCharge;
 use parking_lot::Mutex;
 use platform::{
     clock::Tasks,
@@ -44,7 +45,6 @@ use sql_port::{
     Phase, SqlListener,
     grpc_calls::{CALL_BYTES, CallCost, ConnectionMemory},
 };
-use table::memory::MemoryCharge;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, watch},

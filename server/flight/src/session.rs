@@ -16,15 +16,13 @@ use futures::{FutureExt, StreamExt, future::BoxFuture};
 use gateway::cancel::CancelToken;
 use interchange::Encoder;
 use kv::Clock;
+use memory::MemoryCharge;
 use parking_lot::Mutex;
 use platform::clock::{SystemClock, panic_message};
 use prost::Message;
 use session::{RowBatch, Session, Step, TransactionStatus};
 use sql_port::{Phase, backlog::Backlog};
-use table::{
-    memory::{self, MemoryCharge},
-    spill::RecordStore,
-};
+use table::spill::RecordStore;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::Instant,

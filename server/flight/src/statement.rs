@@ -18,9 +18,9 @@ use interchange::{
     decode::{Target, parameters},
 };
 use kv::Clock;
+use memory::MemoryCharge;
 use platform::clock::SystemClock;
 use session::{Field, RowBatch, TransactionStatus};
-use table::memory::{self, MemoryCharge};
 use tokio::sync::mpsc;
 use tonic::Status;
 

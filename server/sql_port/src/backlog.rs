@@ -21,7 +21,7 @@ use std::{
 };
 
 use catalog::error::{SqlError, SqlResult};
-use table::memory::{self, MemoryCharge, MemoryPressure, Meter};
+use memory::{MemoryCharge, MemoryPressure, Meter};
 
 /// The interval at which a holder calls [`Backlog::check_stall`] while its client makes no progress.
 pub const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(250);

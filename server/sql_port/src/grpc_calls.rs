@@ -31,10 +31,10 @@ use futures::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{HeaderMap, Request, Response, body::Frame};
 use kv::Clock;
+use memory::MemoryCharge;
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use table::memory::{self, MemoryCharge};
 use tokio::time::timeout;
 use tonic::{Status, body::Body};
 
@@ -63,8 +63,8 @@ const SHORT_ANSWER_BYTES: usize = 32 << 10;
 /// Beyond this many calls of a connection, surplus ones leave room for requests, as answers do.
 const MANY_CALLS: usize = 64;
 
-/// The number of calls of the process that exceed the [`CallCost::assured_calls`] of their connections.
-static SURPLUS_CALLS: AtomicUsize = AtomicUsize::new(0);
+/// The bytes of all calls of the process that exceed the [`CallCost::assured_calls`] of their connections.
+static SURPLUS_CALL_BYTES: AtomicUsize = AtomicUsize::new(0);
 /// Grows whenever an [`AnswerCharge`], a short message or a surplus call finds no room on the node.
 static SHORTAGES: AtomicU64 = AtomicU64::new(0);
 
@@ -179,7 +179,7 @@ impl Drop for AnswerCharge {
 pub struct ConnectionMemory {
     messages: MessageBudget,
     calls: AtomicUsize,
-    /// Its part of [`SURPLUS_CALLS`].
+    /// The number of its calls that count in [`SURPLUS_CALL_BYTES`].
     surplus_calls: AtomicUsize,
     /// The sum of its [`AnswerCharge`]s.
     answer_bytes: AtomicUsize,
@@ -385,7 +385,8 @@ fn count_fields(mut message: &[u8]) -> usize {
 struct Call {
     connection: Arc<ConnectionMemory>,
     charge: MemoryCharge,
-    is_surplus: bool,
+    /// Its part of [`SURPLUS_CALL_BYTES`]; 0 for an assured call.
+    surplus_bytes: usize,
 }
 
 impl Call {
@@ -393,12 +394,12 @@ impl Call {
     fn admit(connection: Arc<ConnectionMemory>, cost: CallCost, charge: MemoryCharge) -> SqlResult<Call> {
         let other_calls = connection.calls.fetch_add(1, Relaxed);
         let is_surplus = other_calls >= cost.assured_calls;
-        let mut call = Call { connection, charge, is_surplus };
         let bytes = if is_surplus { cost.call_bytes.max(CALL_BYTES) } else { cost.call_bytes };
+        let mut call = Call { connection, charge, surplus_bytes: if is_surplus { bytes } else { 0 } };
 
         if is_surplus {
             call.connection.surplus_calls.fetch_add(1, Relaxed);
-            let are_too_many = SURPLUS_CALLS.fetch_add(1, Relaxed) >= 3 * connection_answer_limit() / CALL_BYTES;
+            let are_too_many = SURPLUS_CALL_BYTES.fetch_add(bytes, Relaxed) >= 3 * connection_answer_limit();
             if are_too_many || (other_calls >= MANY_CALLS && !call.charge.leaves_room(bytes)) {
                 SHORTAGES.fetch_add(1, Relaxed);
                 return Err(memory::out_of_memory().with_detail("This node has too many calls at a time."));
@@ -412,9 +413,9 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         self.connection.calls.fetch_sub(1, Relaxed);
-        if self.is_surplus {
+        if self.surplus_bytes > 0 {
             self.connection.surplus_calls.fetch_sub(1, Relaxed);
-            SURPLUS_CALLS.fetch_sub(1, Relaxed);
+            SURPLUS_CALL_BYTES.fetch_sub(self.surplus_bytes, Relaxed);
         }
     }
 }

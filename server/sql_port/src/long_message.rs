@@ -13,9 +13,9 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use bytes::BytesMut;
 use catalog::error::{SqlError, SqlResult};
 use kv::Clock;
+use memory::MemoryCharge;
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
-use table::memory::{self, MemoryCharge};
 use tokio::time::Instant;
 
 /// A message above this size counts against the [`MessageBudget`]. Shorter ones stay in a connection's own buffer.

@@ -19,9 +19,9 @@ use bytes::{Buf, BufMut, BytesMut};
 use catalog::error::SqlError;
 use futures::{FutureExt, future::BoxFuture};
 use kv::Clock;
+use memory::MemoryCharge;
 use pgwire::messages::PgWireFrontendMessage;
 use platform::clock::SystemClock;
-use table::memory::MemoryCharge;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::{

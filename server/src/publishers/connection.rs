@@ -119,7 +119,7 @@ impl ReplicationConnection {
         let header = Header::parse(&self.input).map_err(protocol_violation)?;
         let length = header.map_or(0, |header| header.len() as usize + 1);
         let unread_bytes = length.saturating_sub(self.input.len());
-        table::memory::check_room(length + unread_bytes)?;
+        memory::check_room(length + unread_bytes)?;
         self.input.reserve(unread_bytes + READ_BYTES);
         Ok(())
     }

@@ -10,9 +10,9 @@ use std::{
 
 use axum::http::{Request, Response};
 use futures::{FutureExt, future::BoxFuture};
+use memory::MemoryCharge;
 use platform::{MESSAGE_BYTES_MAX, tls::certificate::CertificateRole};
 use sql_port::grpc_calls::{CALL_BYTES, CallCost};
-use table::memory::MemoryCharge;
 use tokio::time::timeout;
 use tonic::{Status, body::Body};
 use tower::{Service, ServiceExt};

@@ -12,7 +12,6 @@ use futures::{
 };
 use kv::{Clock, space::VALUE_BYTES_MAX};
 use platform::clock::SystemClock;
-use table::memory;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit, watch};
 
 /// The most values that one turn is for.

@@ -103,7 +103,7 @@ fn catch_panic<T>(plan: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
 /// Returns whether the process uses over 13/16 of its limit, without caches. The batches in flight cannot spill, and may
 /// take 100 MB for wide rows. The row executor needs almost none.
 fn is_node_nearly_full() -> bool {
-    let Some(meter) = table::memory::meter() else { return false };
+    let Some(meter) = memory::meter() else { return false };
     let is_above = || meter.pressure(0).1 > meter.limit_bytes() / 16 * 13;
     is_above() && {
         meter.release_free_pages();
@@ -145,7 +145,7 @@ impl BlockPlan {
 
     fn new_run(&self, mut input: ColumnarInput) -> SqlResult<Box<dyn ColumnarRun>> {
         if is_node_nearly_full() {
-            return Err(table::memory::out_of_memory());
+            return Err(memory::out_of_memory());
         }
 
         let (logical, column_types) = self.logical_plan(&input.arguments, &input.session_snapshot)?;

@@ -36,7 +36,7 @@ pub fn check_repeats(row_bytes: usize) -> SqlResult<()> {
     if row_bytes <= UNCHECKED_BYTES {
         return Ok(());
     }
-    table::memory::check_room(row_bytes * BATCH_ROWS * TARGET_PARTITIONS)
+    memory::check_room(row_bytes * BATCH_ROWS * TARGET_PARTITIONS)
 }
 
 /// Returns the bytes of the longest text or binary value of a column.

@@ -11,7 +11,7 @@ use std::{sync::LazyLock, time::Duration};
 
 use catalog::error::SqlResult;
 use datafusion::{common::tree_node::TreeNodeRecursion, logical_expr::LogicalPlan};
-use table::memory::{self, MemoryPressure, Meter};
+use memory::{MemoryPressure, Meter};
 use tokio::{
     sync::{Mutex, Semaphore, SemaphorePermit},
     time::timeout,

@@ -100,5 +100,5 @@ fn check_length(len: usize) -> SqlResult<()> {
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
     // The line's buffer is copied when it grows, and its fields are copied when they are parsed.
-    table::memory::check_room(len + len / 2)
+    memory::check_room(len + len / 2)
 }

@@ -20,7 +20,7 @@ pub fn check_room_to_send(datum: &Datum, format: Format) -> SqlResult<()> {
         (Datum::Bytea(_), Format::Text) => 4,
         (_, Format::Text) => 2,
     };
-    table::memory::check_room(copies * datum.heap_bytes())
+    memory::check_room(copies * datum.heap_bytes())
 }
 
 /// Fails with 54000 if a row of `row_bytes` is too long for a message, as in PostgreSQL.

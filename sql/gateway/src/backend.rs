@@ -24,6 +24,7 @@ use catalog::{
 };
 use futures::future::BoxFuture;
 use kv::LockRelease;
+use memory::Account;
 use parking_lot::Mutex;
 use proto::{
     StoreId, Timestamp,
@@ -31,7 +32,6 @@ use proto::{
 };
 use table::{
     counters::{Counter, Counters},
-    memory::Account,
     write::Isolation,
 };
 use tokio::sync::Notify;
@@ -423,7 +423,7 @@ impl Backend {
 
     /// Queues a notice that a function raised, for the client.
     pub fn notice(&self, notice: SqlError) {
-        self.notices.lock().push(notice, table::memory::operator_headroom);
+        self.notices.lock().push(notice, memory::operator_headroom);
     }
 
     /// Returns how many notices are queued. Pass it to [`Self::truncate_notices`] to drop those that come later.

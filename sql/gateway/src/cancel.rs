@@ -15,9 +15,9 @@ use futures::{
     future::{Either, select},
 };
 use kv::{Clock, Instant};
+use memory::{Account, ThreadUsage};
 use parking_lot::Mutex;
 use proto::wire::AdmissionWait;
-use table::memory::{Account, ThreadUsage};
 use tokio::sync::Notify;
 
 use crate::config::GatewayConfig;

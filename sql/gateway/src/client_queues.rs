@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use catalog::error::{Report, Severity, SqlError, SqlState};
-use table::memory::{GUARANTEED_SESSION_BYTES, KeptMemory, SessionMemory};
+use memory::{GUARANTEED_SESSION_BYTES, KeptMemory, SessionMemory};
 
 use crate::notification::Notification;
 
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn notifications_wait_while_their_group_has_memory() {
-        let group = table::memory::GroupMemory::new();
+        let group = memory::GroupMemory::new();
         group.configure(Some(16 << 20), 100);
         let session = SessionMemory::new(Arc::clone(&group));
         let mut queue = NotificationQueue::new(&session);

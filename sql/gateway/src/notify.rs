@@ -22,8 +22,8 @@ use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, future::select};
 use kv::{CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, ScanOptions, Supervise, Txn};
+use memory::KeptMemory;
 use parking_lot::Mutex;
-use table::memory::KeptMemory;
 use tokio::sync::{Notify, watch};
 
 use crate::{

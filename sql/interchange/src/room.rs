@@ -2,7 +2,6 @@
 //! value many times, and a few bytes of Arrow can stand for billions of NULLs.
 
 use catalog::error::SqlResult;
-use table::memory;
 
 /// The growth between two checks, in bytes.
 const STEP_BYTES: usize = 1 << 20;

@@ -10,7 +10,6 @@ use futures::future::BoxFuture;
 use kv::{Client, Clock};
 use proto::Timestamp;
 use table::{
-    memory,
     read::long_values::memory_for,
     toast::{detoast_change, detoasted_len},
 };

@@ -9,9 +9,9 @@ use catalog::{
     error::{SqlError, SqlResult},
     types::{ColumnType, Datum, FormatSettings, PgType, binary, text, values},
 };
+use memory::check_room;
 use pg::{Catalog, Conversion, Encoding, SessionSnapshot};
 use pg_walstream::ColumnData;
-use table::memory::check_room;
 
 use crate::sorted_writes::shared_copy;
 

@@ -9,8 +9,7 @@
 //! [`expression`] compiles the expressions that a table stores: defaults, checks, generated columns and index keys.
 //! [`toast`] fetches the long values that lie beside their rows.
 //! [`load`] chooses how COPY and INSERT … SELECT write many rows.
-//! [`statistics`] samples tables for the planner. [`spill`] has the node's memory pool and temporary files, and
-//! [`memory`] enforces the process's memory limit.
+//! [`statistics`] samples tables for the planner. [`spill`] has the node's memory pool and temporary files.
 //!
 //! Not here: plans, the choice of an index, sessions, DataFusion.
 
@@ -21,7 +20,6 @@ pub mod dead_rows;
 pub mod descriptor_cache;
 pub mod expression;
 pub mod load;
-pub mod memory;
 pub mod old_snapshot;
 pub mod read;
 pub mod reader;

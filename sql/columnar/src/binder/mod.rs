@@ -71,7 +71,7 @@ pub fn bind(
             argument_bytes += arguments.get(number - 1).map_or(0, pg::eval::value_bytes);
         }
     });
-    table::memory::check_room(argument_bytes)?;
+    memory::check_room(argument_bytes)?;
 
     query.each_expr_mut(0, &mut |expr, _| {
         expr.each_mut(0, &mut |expr, _| {

@@ -7,13 +7,13 @@ use std::{
 };
 
 use catalog::{Table, error::SqlResult, table_locks::Mode};
+use memory::{Allocated, KeptMemory};
 use pg::Value;
 use planner::{
     advice::Steering,
     cost::{calls_users_for_each_row, is_generic_as_good},
     plan::{ColumnarMode, NodeKind, Plan},
 };
-use table::memory::{Allocated, KeptMemory};
 
 use super::CachedQuery;
 

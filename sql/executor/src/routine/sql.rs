@@ -9,6 +9,7 @@ use std::{
 };
 
 use analyzer::{Analyzer, FunctionCall, standard_statements};
+use memory::{Allocated, KeptMemory};
 use pg::{
     Error, Kind, ParsedStatement, Record, Result, Runtime, SessionSnapshot, SqlState, Statement, Value,
     ast::Node,
@@ -17,7 +18,6 @@ use pg::{
     oid::{RECORD, VOID},
     tree::{self, Query},
 };
-use table::memory::{Allocated, KeptMemory};
 
 use super::{cache::PreparedStatement, data_type, frame::CallFrame, utility};
 

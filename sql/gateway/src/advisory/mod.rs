@@ -38,8 +38,8 @@ use futures::{
     future::{BoxFuture, Shared},
 };
 use kv::{CommitOptions, CommitTsFloor, OnLocked, PairedTxnId, RowLock, RowLockMode, Txn};
+use memory::KeptMemory;
 use parking_lot::Mutex;
-use table::memory::KeptMemory;
 
 use self::holders::{HeldLocks, Holder, add_holder, decode, encode};
 use crate::{

@@ -10,9 +10,9 @@ use std::{
 
 use catalog::CatalogSnapshot;
 use kv::{Clock, Instant, resource_group::CpuAccount};
+use memory::{GroupMemory, MemoryCharge};
 use parking_lot::{Mutex, MutexGuard};
 use proto::wire::GroupUsage;
-use table::memory::{GroupMemory, MemoryCharge};
 
 use super::{
     fair_shares::GroupLoad,

@@ -15,7 +15,7 @@
 //! Scans, large writes and the tasks of distributed queries count for their group on the node that serves them. That
 //! node cannot delay their transactions, but lets few scans and tasks compute at once (see [`kv::resource_group`]).
 //!
-//! Memory is counted in `table::memory`, and temporary files in `table::spill`. A database's catalog counts for the
+//! Memory is counted in `memory`, and temporary files in `table::spill`. A database's catalog counts for the
 //! group of that database, whoever has made it.
 
 mod fair_shares;
@@ -37,9 +37,9 @@ use kv::{
     Clock, Instant,
     resource_group::{SessionAccount, Share},
 };
+use memory::MemoryCharge;
 use parking_lot::Mutex;
 use proto::wire::GroupUsage;
-use table::memory::MemoryCharge;
 
 use self::{
     fair_shares::{FairShares, PeriodStats},

@@ -18,11 +18,9 @@ use futures::{
     future::{BoxFuture, join_all},
 };
 use kv::{WriteQuota, resource_group::SessionAccount};
+use memory::{MemoryCharge, SessionMemory};
 use proto::wire::AdmissionWait;
-use table::{
-    memory::{MemoryCharge, SessionMemory},
-    spill::SessionQuota,
-};
+use table::spill::SessionQuota;
 
 use super::{
     group::ResourceGroup,

@@ -50,7 +50,7 @@ impl StatementGuard {
 
         let account = self.cancel.memory();
         let predicted_bytes = account.add_thread();
-        table::memory::announce(more);
+        memory::announce(more);
         let more = more.saturating_add(predicted_bytes);
         if account.is_due(more) { self.run_blocking(self.await_memory(more)) } else { Ok(()) }
     }

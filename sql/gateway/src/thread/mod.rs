@@ -28,7 +28,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, channel::oneshot};
 use kv::resource_group::{self, SessionAccount};
-use table::memory::{self, SessionMemory};
+use memory::SessionMemory;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::{

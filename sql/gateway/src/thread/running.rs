@@ -106,7 +106,7 @@ fn check(bytes: usize) -> SqlResult<()> {
         let last = current.as_mut()?.as_mut()?;
         Some((last.guard.clone(), last.is_running, last.has_blocked_for_long()))
     });
-    let Some((guard, is_running, has_blocked_for_long)) = last else { return table::memory::check_room(bytes) };
+    let Some((guard, is_running, has_blocked_for_long)) = last else { return memory::check_room(bytes) };
     if is_running && thread::is_dedicated() {
         return guard.check(bytes);
     }
@@ -119,7 +119,7 @@ fn check(bytes: usize) -> SqlResult<()> {
         guard.check_interrupts()?;
     }
     guard.cancel.memory().check(bytes)?;
-    table::memory::announce(bytes);
+    memory::announce(bytes);
     Ok(())
 }
 

@@ -13,8 +13,8 @@ use std::{
 
 use catalog::error::{SqlError, SqlResult};
 use futures::{future::BoxFuture, task::AtomicWaker};
+use memory::{MemoryPressure, thread_bytes};
 use parking_lot::{Condvar, Mutex};
-use table::memory::{self, MemoryPressure, thread_bytes};
 
 use super::admission::{end_slice, reset_usage};
 

@@ -15,12 +15,12 @@ use catalog::{
     snapshot::SearchPathAndRole,
     types::{Datum, FormatSettings, PgType, Text, text},
 };
+use memory::MemoryCharge;
 use parking_lot::Mutex;
 use syntax::{
     Command,
     normalise::{self, Literal},
 };
-use table::memory::{self, MemoryCharge};
 
 use super::{Analysis, PlanKind, QueryStatement, StatementPlan, StatementPlanner};
 

@@ -18,9 +18,9 @@ use catalog::{
 };
 use copy_format::CopyStatement;
 use executor::plan_cache::CachedQuery;
+use memory::MemoryCharge;
 use pg::control::{ControlStatement, TransactionControl};
 use syntax::{AsOfTime, DeclareStatement, ExecuteStatement, ExplainStatement, PrepareStatement};
-use table::memory::MemoryCharge;
 
 use crate::{
     field::Field,

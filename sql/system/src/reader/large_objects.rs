@@ -10,8 +10,8 @@ use catalog::{
     role::LAST_SYSTEM_OID,
     system_table::SystemTable,
 };
+use memory::check_room;
 use pg::Value;
-use table::memory::check_room;
 
 use crate::access::privileges;
 

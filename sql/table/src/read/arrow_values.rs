@@ -15,8 +15,6 @@ use catalog::{
 };
 use pg::{Numeric, Value};
 
-use crate::memory;
-
 /// Maximum number of enum labels that are cached while a column is converted. The cache is searched linearly.
 const MAX_LABELS: usize = 32;
 /// The most bytes of the values in one column. Arrow panics when their offsets pass 2 GB.

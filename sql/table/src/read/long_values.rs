@@ -13,7 +13,6 @@ use kv::{Page, Scan, Txn};
 
 use crate::{
     codec::TableCodec,
-    memory,
     toast::{detoast, detoast_all, detoasted_len, has_pointers},
 };
 

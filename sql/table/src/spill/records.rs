@@ -9,7 +9,7 @@
 use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::{Extent, Reservation, SpillFile, SpillSpace};
-use crate::memory::OperatorMemory;
+use memory::OperatorMemory;
 
 /// The approximate size of a block of records, in bytes. It is large enough to need few system calls. It is small
 /// enough that a merge can hold one block of each of hundreds of sorted runs.

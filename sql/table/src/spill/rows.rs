@@ -64,7 +64,7 @@ impl RowStore {
 fn decode(record: Option<&[u8]>, row: &mut Vec<Value>) -> SqlResult<bool> {
     let Some(mut record) = record else { return Ok(false) };
     row.clear();
-    crate::memory::check_room(record.len())?;
+    memory::check_room(record.len())?;
     while !record.is_empty() {
         row.push(deserialize(&mut record)?);
     }

@@ -11,7 +11,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult};
 
 use super::{RecordCursor, RecordStore, Reservation, SpillSpace, quicksort};
-use crate::memory::OperatorMemory;
+use memory::OperatorMemory;
 
 /// The number of runs merged at once. Each needs an open file and a buffer.
 const MERGE_ORDER: usize = 32;

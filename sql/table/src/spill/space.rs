@@ -16,10 +16,8 @@ use super::{
     cipher::{NonceAndTag, SpillCipher},
     driver::{FileDriver, TemporaryFile},
 };
-use crate::{
-    counters::{Counter, Counters},
-    memory::{self, KeptMemory, MemoryCharge, OperatorMemory, SessionMemory},
-};
+use crate::counters::{Counter, Counters};
+use memory::{KeptMemory, MemoryCharge, OperatorMemory, SessionMemory};
 
 /// The memory, in bytes, that each query operator may use without reserving it from the shared pool. So an operator can
 /// always make progress, and a short statement never touches the pool. Reservations also grow in steps of this size.
@@ -94,13 +92,13 @@ impl SessionQuota {
             let message = format!("temporary file size exceeds \"temp_file_limit\" ({}kB)", limit >> 10);
             return Err(SqlError::new(SqlState("53400"), message));
         }
-        self.memory.group.resize_file(0, bytes);
+        self.memory.group().resize_file(0, bytes);
         Ok(())
     }
 
     fn return_file_bytes(&self, bytes: u64) {
         self.file_bytes.fetch_sub(bytes, Relaxed);
-        self.memory.group.resize_file(bytes, 0);
+        self.memory.group().resize_file(bytes, 0);
     }
 }
 
@@ -204,12 +202,12 @@ impl SpillSpace {
     }
 
     fn has_room_in_group(&self, more: usize) -> bool {
-        self.quota().is_none_or(|quota| quota.memory.group.has_room_for_operator(more))
+        self.quota().is_none_or(|quota| quota.memory.group().has_room_for_operator(more))
     }
 
     fn charge_group(&self, before: usize, after: usize) {
         if let Some(quota) = self.quota() {
-            quota.memory.group.resize_operator(before, after);
+            quota.memory.group().resize_operator(before, after);
         }
     }
 
@@ -237,7 +235,7 @@ impl SpillSpace {
 
     /// Returns the memory limit of the session's resource group, in bytes.
     pub(crate) fn group_limit(&self) -> Option<usize> {
-        self.session_memory()?.group.limit()?.try_into().ok()
+        self.session_memory()?.group().limit()?.try_into().ok()
     }
 
     /// Returns the memory of the session that uses the pool, if there is one.

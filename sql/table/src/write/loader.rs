@@ -17,10 +17,8 @@ use futures::future::BoxFuture;
 use kv::{Client, SortedRun, SortedRunBuilder};
 
 use super::Target;
-use crate::{
-    memory::SessionMemory,
-    spill::{Extent, SpillFile, SpillSpace},
-};
+use crate::spill::{Extent, SpillFile, SpillSpace};
+use memory::SessionMemory;
 
 /// The maximum size, in bytes, of a chunk of keys that is sorted in memory. It is limited because the statement cannot
 /// be cancelled during that sort.

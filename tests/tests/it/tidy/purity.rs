@@ -35,7 +35,7 @@ const PURE: &[&str] = &[
     "kv/src/deadlock",
     "kv/src/gc.rs",
     "kv/src/flow_control.rs",
-    "sql/table/src/memory/queue.rs",
+    "sql/memory/src/queue.rs",
     "kv/src/client/locks/held_locks",
     "kv/src/client/serializable/read_set.rs",
     "kv/src/space/keys.rs",

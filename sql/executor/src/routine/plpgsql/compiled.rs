@@ -9,6 +9,7 @@ use std::{
 };
 
 use analyzer::is_polymorphic;
+use memory::{Allocated, KeptMemory};
 use pg::{
     Error, Result, Runtime, SqlState, Value,
     catalog::{Function, FunctionKind, Relation},
@@ -18,7 +19,6 @@ use pg::{
     parsed::not_yet,
 };
 use plpgsql::{Options, Program, Signature, VariableConflict, VariableId};
-use table::memory::{Allocated, KeptMemory};
 
 use super::{
     parse::{self as parser, DeclaredTypes},

@@ -9,6 +9,7 @@ use std::{
 };
 
 use analyzer::Analyzer;
+use memory::{Allocated, KeptMemory};
 use pg::{
     Error, Kind, ParsedStatement, Result, Rows, Runtime, SqlState, Statement, Value, WriteKind,
     ast::Node,
@@ -22,7 +23,6 @@ use pg::{
     xmin_flow::Taint,
 };
 use plpgsql::{Command, CommandKind, Destination, Outcome, Sql, SqlMode, StackEntry, Step, Target, VariableId};
-use table::memory::{Allocated, KeptMemory};
 
 use super::{
     FunctionCall,

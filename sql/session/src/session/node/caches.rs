@@ -45,7 +45,7 @@ impl SqlNode {
 
                 let newest = node.gateway.known_catalog().version;
                 let has_unloaded = node.gateway.leased_catalog().is_ok_and(|catalog| {
-                    if table::memory::are_charges_high() { catalog.evict_idle_or_large() } else { catalog.evict_idle() }
+                    if memory::are_charges_high() { catalog.evict_idle_or_large() } else { catalog.evict_idle() }
                 });
                 node.gateway.charge_catalogs();
                 if newest != version || has_unloaded {

@@ -9,8 +9,8 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Format, PgType},
 };
+use memory::KeptMemory;
 use syntax::Command;
-use table::memory::KeptMemory;
 
 use super::{
     statement_memory::StatementMemory,

@@ -6,9 +6,9 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::PgType,
 };
+use memory::Allocated;
 use pg::control::ControlStatement;
 use syntax::{Command, InnerStatement, PrepareStatement};
-use table::memory::Allocated;
 
 use super::{
     portal::{Portal, PreparedStatement, RunningStatement},

@@ -15,8 +15,8 @@ use catalog::{
     error::{SqlError, SqlResult},
     snapshot::SearchPathAndRole,
 };
+use memory::Allocated;
 use syntax::{Command, parse_one};
-use table::memory::Allocated;
 
 use super::portal::{Portal, PortalResultDelivery, PreparedStatement, no_statement_error};
 use crate::{

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{error::SqlResult, types::Datum};
-use table::memory::{Allocated, GUARANTEED_SESSION_BYTES, KeptMemory};
+use memory::{Allocated, GUARANTEED_SESSION_BYTES, KeptMemory};
 
 use super::portal::{Portal, PreparedStatement};
 use crate::session::settings::Settings;

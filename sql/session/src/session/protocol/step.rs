@@ -10,7 +10,8 @@ use catalog::{
 };
 use copy_format::{CopyMessages, check_output_length, check_room_to_send};
 use interchange::{Encoder, RecordBatch};
-use table::{memory::check_room, read::arrow_values::values_of};
+use memory::check_room;
+use table::read::arrow_values::values_of;
 
 use crate::{
     field::Field,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::error::SqlResult;
-use table::memory::KeptMemory;
+use memory::KeptMemory;
 
 use super::Settings;
 

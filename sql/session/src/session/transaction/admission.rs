@@ -3,8 +3,8 @@
 use catalog::error::SqlResult;
 use futures::future::BoxFuture;
 use gateway::thread;
+use memory::MemoryUse;
 use pg::control::{ControlStatement, TransactionControl};
-use table::memory::MemoryUse;
 
 use crate::{
     plan::{PlanKind, StatementPlan},

@@ -8,7 +8,7 @@ use catalog::{
     role::MAX_RECORD_BYTES,
 };
 use ddl::PendingDdl;
-use table::memory::{self, KeptMemory};
+use memory::KeptMemory;
 
 use crate::session::Session;
 

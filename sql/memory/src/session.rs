@@ -53,8 +53,7 @@ struct PollState {
 }
 
 impl PollState {
-    fn add_growth(&mut self) {
-        let now = ThreadUsage::now();
+    fn add_growth(&mut self, now: ThreadUsage) {
         let grown = now.growth_since(std::mem::replace(&mut self.measured, now));
         if let Some(session) = &self.session {
             session.add_unsettled(grown);
@@ -78,7 +77,7 @@ impl<'a> PollScope<'a> {
 impl Drop for PollScope<'_> {
     fn drop(&mut self) {
         if let Some(mut poll) = POLL.replace(self.outer.take()) {
-            poll.add_growth();
+            poll.add_growth(ThreadUsage::now());
             *self.session = poll.session;
         }
     }
@@ -155,11 +154,18 @@ impl SessionMemory {
         self.kept_bytes.load(Relaxed) > GUARANTEED_SESSION_BYTES && self.check_kept(0, None).is_err()
     }
 
-    pub(crate) fn net_bytes(&self) -> i64 {
+    /// Returns the memory of the session's resource group.
+    pub fn group(&self) -> &GroupMemory {
+        &self.group
+    }
+
+    /// Returns the bytes that the open transaction has allocated and not freed; at least 0.
+    pub fn net_bytes(&self) -> i64 {
         self.net_bytes.load(Relaxed)
     }
 
-    pub(crate) fn set_net_bytes(&self, bytes: i64) {
+    /// Corrects [`Self::net_bytes`], for a caller that knows what other threads have freed.
+    pub fn set_net_bytes(&self, bytes: i64) {
         self.net_bytes.store(bytes.max(0), Relaxed);
     }
 
@@ -167,9 +173,13 @@ impl SessionMemory {
         self.unsettled_bytes.store(self.unsettled_bytes.load(Relaxed) + bytes, Relaxed);
     }
 
-    /// Returns the growth that the account lacks, up to this moment. It then lacks none.
-    pub(super) fn take_unsettled(&self) -> i64 {
-        POLL.with_borrow_mut(|poll| poll.iter_mut().for_each(PollState::add_growth));
+    /// Returns the growth that the account lacks, up to the thread's usage `now`. It then lacks none.
+    pub(super) fn take_unsettled(&self, now: ThreadUsage) -> i64 {
+        POLL.with_borrow_mut(|poll| {
+            if let Some(poll) = poll {
+                poll.add_growth(now);
+            }
+        });
         let bytes = self.unsettled_bytes.load(Relaxed);
         self.unsettled_bytes.store(0, Relaxed);
         bytes

@@ -156,17 +156,17 @@ impl GroupMemory {
     }
 
     /// Records that one operator now holds `after` bytes of the pool instead of `before`.
-    pub(crate) fn resize_operator(&self, before: usize, after: usize) {
+    pub fn resize_operator(&self, before: usize, after: usize) {
         self.operator_bytes.fetch_add((after as u64).wrapping_sub(before as u64), Relaxed);
     }
 
     /// Records that one temporary file now has `after` bytes instead of `before`.
-    pub(crate) fn resize_file(&self, before: u64, after: u64) {
+    pub fn resize_file(&self, before: u64, after: u64) {
         self.file_bytes.fetch_add(after.wrapping_sub(before), Relaxed);
     }
 
     /// Returns whether the group's operators may take `more` bytes, rather than spill.
-    pub(crate) fn has_room_for_operator(&self, more: usize) -> bool {
+    pub fn has_room_for_operator(&self, more: usize) -> bool {
         let operator_bytes = self.operator_bytes.load(Relaxed).saturating_add(more as u64);
         operator_bytes <= self.limit.load(Relaxed) / 2 && self.has_room_for(more)
     }

@@ -163,9 +163,10 @@ impl Account {
     /// Charges what the session's task has allocated and no check has seen, such as savepoints.
     fn add_task(&self) {
         let Some(session) = &self.session else { return };
-        let bytes = session.take_unsettled();
+        let now = ThreadUsage::now();
+        let bytes = session.take_unsettled(now);
         self.grow(if self.hands_off.load(Relaxed) { bytes.min(0) } else { bytes });
-        CHARGED_USAGE.set(ThreadUsage::now());
+        CHARGED_USAGE.set(now);
     }
 
     /// Brings the account and the group's share of it up to date between two statements.
