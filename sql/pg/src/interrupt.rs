@@ -129,6 +129,12 @@ pub fn step(steps: usize) -> Result<()> {
     count(steps, 0)
 }
 
+/// Counts a pass over `bytes` that allocates nothing. Fails like [`step`].
+#[inline]
+pub(crate) fn read(bytes: usize) -> Result<()> {
+    step(bytes / BYTES_PER_STEP)
+}
+
 /// Call it before allocating or copying `bytes` at once. Fails like [`step`], and if there is no room for them.
 #[inline]
 pub fn allocate(bytes: usize) -> Result<()> {

@@ -75,6 +75,9 @@ fn copied_source_bytes(text: &str) -> usize {
     let mut bytes = 0.0_f64;
     while let Some(next) = lexer.next_token().ok().filter(|next| next.kind != 0) {
         let columns = closed_columns.take();
+        // After a dot, any keyword is a name.
+        let keyword = if is_any(previous, b".") { 0 } else { next.kind };
+        let begins_from_list = keyword == token::FROM && previous != token::DISTINCT;
         if is_any(next.kind, b"([") {
             let is_column_list = level.is_after_set && (previous == token::SET || is_any(previous, b","));
             let copies = level.item_copies;
@@ -86,10 +89,10 @@ fn copied_source_bytes(text: &str) -> usize {
         } else if is_any(next.kind, b",") {
             level.commas += 1;
             level.item_copies = level.copies;
-        } else if is_any(next.kind, b";") || [token::WHERE, token::RETURNING].contains(&next.kind) {
+        } else if is_any(next.kind, b";") || begins_from_list || [token::WHERE, token::RETURNING].contains(&keyword) {
             level.is_after_set = false;
             level.item_copies = level.copies;
-        } else if next.kind == token::SET {
+        } else if keyword == token::SET {
             level.is_after_set = true;
         } else if let Some(columns) = columns.filter(|_| is_any(next.kind, b"=")) {
             level.item_copies = level.copies * f64::from(columns);
@@ -130,5 +133,15 @@ mod tests {
     fn only_the_source_of_several_columns_counts_as_copied() {
         assert_eq!(copied_source_bytes("SELECT 1, (a, b) = (1, 2); UPDATE t SET a = 1 WHERE (a, b) = (1, 2)"), 0);
         assert_eq!(copied_source_bytes("UPDATE t SET (a, b, c) = x, d = 1"), 2 * 2 * (TREE_BYTES_PER_TOKEN + 1));
+    }
+
+    #[test]
+    fn a_source_ends_at_the_next_clause_and_not_at_a_name() {
+        let bytes = |rest: &str| copied_source_bytes(&format!("UPDATE t SET {rest}"));
+        assert_eq!(bytes("(a, b) = x FROM (VALUES (1, 2)) v"), bytes("(a, b) = x"));
+        assert_eq!(bytes("c = t.where, (a, b) = x"), bytes("(a, b) = x"));
+        for source in ["t.returning", "t.from", "y IS DISTINCT FROM z"] {
+            assert!(bytes(&format!("(a, b) = {source} + 1")) > bytes(&format!("(a, b) = {source}")), "{source}");
+        }
     }
 }

@@ -55,6 +55,7 @@ impl Cost {
     pub(crate) fn admit(self, call: &Call<'_>, arguments: &[Value]) -> Result<()> {
         match self {
             Cost::Constant | Cost::Checked => Ok(()),
+            Cost::Linear(0) => interrupt::read(size_of_arguments(arguments)),
             Cost::Linear(factor) => interrupt::allocate(size_of_arguments(arguments).saturating_mul(factor.into())),
             Cost::Estimated(estimate) => estimate(call, arguments).admit(),
             Cost::Unknown => Estimate::quadratic(arguments).admit(),
