@@ -92,8 +92,8 @@ pub trait Host {
     /// Sends a message to the client. Fails if the client's encoding cannot show it.
     fn notify(&self, level: Level, report: Report) -> Result<(), Self::Error>;
 
-    /// Returns the value of a variable.
-    fn read(&self, variable: VariableId) -> Self::Value;
+    /// Returns a copy of the value of a variable. Fails if there is no memory for it.
+    fn read(&self, variable: VariableId) -> Result<Self::Value, Self::Error>;
     /// Sets a variable to a constant of its own type, without any check.
     fn set(&mut self, variable: VariableId, constant: Constant);
     /// Casts a value to the type of `target`, checks its constraints, and stores it.

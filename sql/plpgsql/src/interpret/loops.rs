@@ -23,7 +23,7 @@ impl<H: Host> Interpreter<'_, H> {
                 self.loop_over_rows(repeated, place, rows, destination)?
             }
             LoopHead::Cursor { record, cursor, arguments } => {
-                let was_unnamed = self.host.text(&self.host.read(*cursor))?.is_none();
+                let was_unnamed = self.host.text(&self.host.read(*cursor)?)?.is_none();
                 let name = self.open_bound_cursor(*cursor, arguments)?;
                 let rows = self.host.cursor_rows(&name)?;
                 let outcome = self.loop_over_rows(repeated, place, rows, &Destination::Row(*record))?;

@@ -94,7 +94,7 @@ impl<H: Host> Interpreter<'_, H> {
 
     /// Returns the name in a cursor variable. Fails with 22004 if it is NULL.
     pub(super) fn cursor_name(&self, cursor: VariableId) -> Result<String, H::Error> {
-        self.host.text(&self.host.read(cursor))?.ok_or_else(|| {
+        self.host.text(&self.host.read(cursor)?)?.ok_or_else(|| {
             let message = format!("cursor variable \"{}\" is null", self.program.variables[cursor].name);
             Self::error(state::NULL_VALUE_NOT_ALLOWED, message)
         })
@@ -102,7 +102,7 @@ impl<H: Host> Interpreter<'_, H> {
 
     /// Returns the name under which a variable's cursor is to be opened; `None` if one must be generated.
     fn new_cursor_name(&self, cursor: VariableId) -> Result<Option<String>, H::Error> {
-        match self.host.text(&self.host.read(cursor))? {
+        match self.host.text(&self.host.read(cursor)?)? {
             Some(name) if self.host.has_cursor(&name) => {
                 Err(Self::error(state::DUPLICATE_CURSOR, format!("cursor \"{name}\" already in use")))
             }

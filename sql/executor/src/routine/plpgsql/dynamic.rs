@@ -7,7 +7,7 @@ use pg::{
     Error, Fetch, Kind, ParsedStatement, Result, SqlState, StackGuard, Value,
     ast::{ExecuteStmt, ExplainStmt, Node},
     column_definitions::ResultColumn,
-    eval::{RowEnvironment, Scalar},
+    eval::{RowEnvironment, Scalar, copy_of},
     host::RowBatch,
     oid, parse_within_memory,
     parsed::not_yet,
@@ -69,8 +69,8 @@ fn parameter_types_of(values: &[TypedValue]) -> Parameters {
     Parameters { types: values.iter().map(|typed| typed.oid).collect(), is_open: false }
 }
 
-fn query_row_source(query: Rc<AnalysedQuery>, values: &[TypedValue]) -> RowSource {
-    RowSource::Query(query, values.iter().map(|typed| typed.value.clone()).collect())
+fn copies_of(values: &[TypedValue]) -> Result<Vec<Value>> {
+    values.iter().map(|typed| copy_of(&typed.value)).collect()
 }
 
 /// Runs the statements of an EXECUTE up to the last one, and returns that one's source.
@@ -91,7 +91,7 @@ pub(super) fn execute(
         purpose.fail_if_required_rows_missing(&query, text)?;
         // Locking fails if the catalog has changed meanwhile. The text is then analysed again.
         if with_sql_error_context(SqlMode::Statement, text, || query.try_lock_tables(frame))? {
-            return Ok(query_row_source(query, values));
+            return Ok(RowSource::Query(query, copies_of(values)?));
         }
     }
 
@@ -152,7 +152,7 @@ pub(super) fn analyse_and_lock_tables(
 
         // If the catalog has changed during the wait for the locks, the query is analysed again.
         if query.try_lock_tables(frame)? {
-            return Ok(query_row_source(Rc::new(query), values));
+            return Ok(RowSource::Query(Rc::new(query), copies_of(values)?));
         }
     }
 }
@@ -257,7 +257,7 @@ fn text_with_inlined_parameters(
         if explains_in_trigger && reads_transition {
             return Err(not_yet("EXPLAIN of a query over a transition table"));
         }
-        Ok((query, values.iter().map(|typed| typed.value.clone()).collect()))
+        Ok((query, copies_of(values)?))
     })
 }
 

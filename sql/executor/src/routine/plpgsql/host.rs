@@ -85,7 +85,7 @@ impl Host for FunctionCall<'_, '_> {
         Ok(())
     }
 
-    fn read(&self, variable: VariableId) -> TypedValue {
+    fn read(&self, variable: VariableId) -> Result<TypedValue> {
         self.variable_value(variable)
     }
     #[inline]

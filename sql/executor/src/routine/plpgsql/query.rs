@@ -612,7 +612,7 @@ impl FunctionCall<'_, '_> {
     #[inline]
     pub(super) fn eval_condition(&self, sql: &Sql) -> Result<bool> {
         let value = match sql.variable {
-            Some(id) => self.variable_value(id),
+            Some(id) => self.variable_value(id)?,
             None => {
                 let bound = self.analysed_expression(sql)?;
                 // A condition over integers and booleans can be computed on machine integers.
@@ -630,7 +630,7 @@ impl FunctionCall<'_, '_> {
     #[inline]
     pub(super) fn value_of_expression(&self, sql: &Sql) -> Result<TypedValue> {
         match sql.variable {
-            Some(id) => Ok(self.variable_value(id)),
+            Some(id) => self.variable_value(id),
             None => self.value_of_query(sql, &*self.analysed_expression(sql)?),
         }
     }
@@ -777,8 +777,8 @@ impl FunctionCall<'_, '_> {
                 ids.sort_unstable();
                 ids.dedup();
                 ids.into_iter()
-                    .map(|id| (self.function.program.variables[id].name.clone(), self.variable_value(id)))
-                    .collect()
+                    .map(|id| Ok((self.function.program.variables[id].name.clone(), self.variable_value(id)?)))
+                    .collect::<Result<_>>()?
             }
             Command::Dynamic(_, values) => (1_usize..).map(|n| format!("${n}")).zip(values.iter().cloned()).collect(),
         };

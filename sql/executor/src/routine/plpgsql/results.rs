@@ -5,7 +5,7 @@ use std::{collections::VecDeque, rc::Rc};
 use pg::{
     Error, Result, Runtime, SqlState, Value, ValueStream,
     column_definitions::{self, ResultColumn},
-    eval::value_bytes,
+    eval::{copy_of, value_bytes},
     host::ValueStore,
     oid,
 };
@@ -155,14 +155,14 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Returns the current values of the output parameters, as one value.
-    fn output_parameters_value(&self) -> TypedValue {
+    fn output_parameters_value(&self) -> Result<TypedValue> {
         match (&self.function.output_row, &self.function.outputs[..]) {
-            (Some(shape), outputs) => TypedValue::new(
-                shape.make_row(outputs.iter().map(|id| self.variable_values[*id].clone()).collect()),
-                oid::RECORD,
-            ),
+            (Some(shape), outputs) => {
+                let values = outputs.iter().map(|id| copy_of(&self.variable_values[*id])).collect::<Result<_>>()?;
+                Ok(TypedValue::new(shape.make_row(values), oid::RECORD))
+            }
             (None, [only]) => self.variable_value(*only),
-            (None, _) => TypedValue::new(Value::Text(String::new()), oid::VOID),
+            (None, _) => Ok(TypedValue::new(Value::Text(String::new()), oid::VOID)),
         }
     }
 
@@ -215,7 +215,7 @@ impl FunctionCall<'_, '_> {
 
     #[inline(never)]
     fn cast_and_add_result(&mut self, typed: Option<TypedValue>) -> Result<()> {
-        let typed = typed.unwrap_or_else(|| self.output_parameters_value());
+        let typed = typed.map_or_else(|| self.output_parameters_value(), Ok)?;
         let value = match (self.cast_to_result_type(typed)?, &self.call_result.expected_shape) {
             // In a set of rows, NULL stands for a row of NULLs.
             (Value::Null, Some(expected)) if self.function.is_set => expected.make_row(expected.null_values()),

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use pg::{
     Array, ArrayDim, Error, Result, SqlState, Value,
-    eval::{RowEnvironment, Scalar, overwrite},
+    eval::{RowEnvironment, Scalar, copy_of, overwrite},
     oid,
     tree::{self, Expr, ExprKind},
 };
@@ -78,9 +78,10 @@ impl FunctionCall<'_, '_> {
         }
     }
 
-    pub(super) fn variable_value(&self, id: VariableId) -> TypedValue {
+    /// Returns a copy of a variable's value. Fails like [`copy_of`].
+    pub(super) fn variable_value(&self, id: VariableId) -> Result<TypedValue> {
         let (oid, type_mod) = self.variable_type(id);
-        TypedValue { value: self.variable_values[id].clone(), oid, type_mod }
+        Ok(TypedValue { value: copy_of(&self.variable_values[id])?, oid, type_mod })
     }
 
     /// Returns the shape of a variable that has fields. Fails with 55000 for a record that has no value yet.
@@ -228,7 +229,7 @@ impl FunctionCall<'_, '_> {
                     self.find_record_field(id, name)?;
                 }
                 let value =
-                    self.replace_at_path(self.variable_value(id), self.variable_row_shapes[id].clone(), path, new)?;
+                    self.replace_at_path(self.variable_value(id)?, self.variable_row_shapes[id].clone(), path, new)?;
                 self.variable_values[id] = value;
                 Ok(())
             }
@@ -290,7 +291,7 @@ impl FunctionCall<'_, '_> {
         }
 
         if let Some(source) = expression.variable {
-            return self.assign_target(target, self.variable_value(source));
+            return self.assign_target(target, self.variable_value(source)?);
         }
 
         let bound = self.analysed_expression(expression)?;
