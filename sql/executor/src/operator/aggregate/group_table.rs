@@ -45,6 +45,16 @@ impl GroupTable {
         }
     }
 
+    /// Returns the memory of the groups and of the buffers, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.group_index_by_key.bytes() + self.groups.bytes() + self.key_buffer.capacity()
+    }
+
+    /// Returns whether the table takes no new groups.
+    pub fn is_full(&self) -> bool {
+        self.spilled_rows.is_some()
+    }
+
     /// Adds the current input row to its group, or spills the row if its group is new and the table is full.
     #[inline]
     pub fn add(&mut self, node: TypedPlanNode<Aggregate>, row: &InputRow, execution: &mut Execution) -> SqlResult<()> {

@@ -3,6 +3,7 @@
 //! Sorted input is aggregated one group at a time. Other input is read once into one hash table for each grouping set.
 //! Either way the arguments of a call are evaluated once for each row, and a group sees its rows in the order of the input.
 
+mod deferred_rows;
 mod group_table;
 mod groups;
 
@@ -12,6 +13,7 @@ use planner::plan::{Aggregate, GroupingSets};
 
 use super::distinct::starts_group;
 use crate::execution::{Demand, Execution, Operator, OperatorInput, TypedPlanNode};
+use deferred_rows::{DeferredRows, MAX_EAGER_SETS};
 use group_table::GroupTable;
 use groups::{GroupStates, InputRow};
 
@@ -30,6 +32,8 @@ pub(super) struct AggregateState {
     /// The hash tables whose groups are not all returned yet, each with the index of its grouping set. The next one to
     /// read is last.
     hash_tables: Vec<(usize, GroupTable)>,
+    /// The rows that all of them but the last still have to take.
+    deferred_rows: Option<DeferredRows>,
 }
 
 impl Operator for AggregateState {
@@ -40,6 +44,7 @@ impl Operator for AggregateState {
         self.has_next_group = false;
         self.is_started = false;
         self.hash_tables.clear();
+        self.deferred_rows = None;
         self.input.rescan(input_rows_needed(node, demand));
         Ok(())
     }
@@ -139,11 +144,13 @@ impl AggregateState {
     ) -> SqlResult<bool> {
         if !self.is_started {
             self.fill_hash_tables(node, row, execution)?;
+            self.complete_last_table(node, row, execution)?;
         }
 
         while let Some((set, table)) = self.hash_tables.last_mut() {
             let Some((groups, group)) = table.next(node, row, execution)? else {
                 self.hash_tables.pop();
+                self.complete_last_table(node, row, execution)?;
                 continue;
             };
 
@@ -174,11 +181,57 @@ impl AggregateState {
 
         while self.input.next(&node.input, execution)? {
             row.evaluate(node, execution)?;
-            for (_, table) in &mut self.hash_tables {
-                table.add(node, row, execution)?;
+            if self.deferred_rows.is_none() {
+                self.add_to_tables(node, row, execution)?;
+            }
+            if let Some(deferred_rows) = &mut self.deferred_rows {
+                deferred_rows.push(node, row, execution)?;
             }
         }
         Ok(())
+    }
+
+    /// Adds the current input row to the tables, until many of them have become large. It is deferred for the others.
+    #[inline]
+    fn add_to_tables(
+        &mut self,
+        node: TypedPlanNode<Aggregate>,
+        row: &InputRow,
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
+        if self.hash_tables.len() <= MAX_EAGER_SETS {
+            return self.hash_tables.iter_mut().try_for_each(|(_, table)| table.add(node, row, execution));
+        }
+
+        let max_bytes = execution.state.spill.limit() / 4;
+        let mut bytes = 0;
+        for (position, (_, table)) in self.hash_tables.iter_mut().enumerate() {
+            execution.tick()?;
+            table.add(node, row, execution)?;
+
+            bytes += table.bytes();
+            if bytes > max_bytes || table.is_full() {
+                self.deferred_rows = Some(DeferredRows::new(node, position + 1, execution));
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the deferred rows to the table whose groups are returned next.
+    fn complete_last_table(
+        &mut self,
+        node: TypedPlanNode<Aggregate>,
+        row: &mut InputRow,
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
+        match (&mut self.deferred_rows, self.hash_tables.iter_mut().enumerate().next_back()) {
+            (Some(rows), Some((position, (_, table)))) => rows.feed(position, table, node, row, execution),
+            (rows, _) => {
+                *rows = None;
+                Ok(())
+            }
+        }
     }
 }
 
