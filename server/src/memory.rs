@@ -28,7 +28,7 @@ use std::{
 use memory::MemoryPressure;
 use node::Node;
 use parking_lot::Mutex;
-use platform::{descriptors::Descriptors, memory::resident_bytes};
+use platform::{descriptors::Descriptors, memory::ResidentMemory};
 use raftstore::engine::rocks::RocksOptions;
 
 /// The smallest allowed `--memory`, in bytes. With less, a node's fixed overhead would leave nothing for caches and
@@ -186,10 +186,17 @@ impl ProcessMemory {
         self.nodes.lock().iter().filter_map(|node| node.upgrade()?.kv_service().cloned()).collect()
     }
 
+    /// Returns the resident bytes that count for the limit. The program's own pages do so beyond a fifth of it, which is
+    /// the margin that a container is told to leave.
+    fn resident_bytes(&self) -> usize {
+        let resident = ResidentMemory::now();
+        resident.anonymous_bytes + resident.file_bytes.saturating_sub(self.limit.load(Ordering::Relaxed) / 5)
+    }
+
     /// Returns the resident bytes, without the caches that are dropped at the limit.
     fn used_bytes(&self) -> usize {
         let cached = |service: &kv::Service| service.block_bytes() + service.graph_bytes() + service.row_cache_bytes();
-        resident_bytes().saturating_sub(self.services().iter().map(cached).sum())
+        self.resident_bytes().saturating_sub(self.services().iter().map(cached).sum())
     }
 }
 
@@ -237,10 +244,10 @@ impl memory::Meter for ProcessMemory {
         let Some(room) = self.eighths_of_limit(REFUSE_AT_EIGHTHS).checked_sub(more) else { return true };
         let lacks_after_purge = || {
             self.release_free_pages();
-            resident_bytes() > room
+            self.resident_bytes() > room
         };
 
-        if resident_bytes() <= room || !lacks_after_purge() {
+        if self.resident_bytes() <= room || !lacks_after_purge() {
             return false;
         }
 

@@ -80,7 +80,7 @@ fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
     scrape.gauge(
         "memory_resident_bytes",
         "Resident memory of the process, without files.",
-        platform::memory::resident_bytes() as u64,
+        platform::memory::ResidentMemory::now().anonymous_bytes as u64,
     );
 
     scrape.gauge(

@@ -100,7 +100,7 @@ pub(super) async fn run_local_sampler(console: Arc<Console>) {
         let sample = Sample {
             at_ms,
             sessions: console.host.sql_listener.open_sessions() as u64,
-            resident_bytes: memory::resident_bytes() as u64,
+            resident_bytes: memory::ResidentMemory::now().anonymous_bytes as u64,
             memory_limit_bytes: console.host.memory_limit_bytes as u64,
             disk_available_bytes: disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
             ..totals.sample_since(&before)

@@ -7,12 +7,26 @@ const KEPT_STACK_BYTES: usize = 256 << 10;
 /// A multiple of the page size on all supported machines.
 const PAGE_ALIGNMENT: usize = 64 << 10;
 
-/// Returns the resident memory of the process in bytes, not counting mapped files such as the binary. Returns 0 if
-/// `/proc` is not available.
-pub fn resident_bytes() -> usize {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim_end_matches("kB").trim().parse().ok());
-    kib.unwrap_or(0usize) << 10
+/// The resident memory of the process, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct ResidentMemory {
+    /// Its heap and its stacks.
+    pub anonymous_bytes: usize,
+    /// The pages of mapped files, such as the binary.
+    pub file_bytes: usize,
+}
+
+impl ResidentMemory {
+    /// Measures the process. Both figures are 0 if `/proc` is not available.
+    pub fn now() -> Self {
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let bytes = |field: &str| {
+            let kib =
+                status.lines().find_map(|line| line.strip_prefix(field)?.trim_end_matches("kB").trim().parse().ok());
+            kib.unwrap_or(0_usize) << 10
+        };
+        ResidentMemory { anonymous_bytes: bytes("RssAnon:"), file_bytes: bytes("RssFile:") }
+    }
 }
 
 /// Returns to the kernel the pages of the calling thread's stack that lie well below the caller's frame. Costs one
