@@ -6,7 +6,7 @@
 use std::{fmt, sync::Arc};
 
 use arrow::array::{ArrayRef, AsArray};
-use catalog::error::SqlResult;
+use catalog::{TableDescriptor, error::SqlResult};
 use datafusion::{
     common::{
         Result, internal_err,
@@ -37,6 +37,13 @@ pub fn check_repeats(row_bytes: usize) -> SqlResult<()> {
         return Ok(());
     }
     memory::check_room(row_bytes * BATCH_ROWS * TARGET_PARTITIONS)
+}
+
+/// Fails with 53200 if a scan of `columns` would repeat long defaults of ADD COLUMN. A store fills them into a whole page
+/// of short rows, on whichever node it is.
+pub fn check_defaults(table: &TableDescriptor, columns: &[usize]) -> SqlResult<()> {
+    let bytes: usize = columns.iter().filter_map(|at| Some(table.columns[*at].missing.as_ref()?.len())).sum();
+    if bytes > UNCHECKED_BYTES { Err(memory::out_of_memory()) } else { Ok(()) }
 }
 
 /// Returns the bytes of the longest text or binary value of a column.

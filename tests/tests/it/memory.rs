@@ -54,6 +54,45 @@ async fn a_join_that_repeats_a_long_value_leaves_the_columnar_engine() {
     assert!(peak <= 512, "{peak} MiB");
 }
 
+/// Returns `pattern` for each number below `count`, with that number in the place of `#`.
+fn numbered(pattern: &str, count: usize, separator: &str) -> String {
+    Vec::from_iter((0..count).map(|number| pattern.replace('#', &number.to_string()))).join(separator)
+}
+
+#[tokio::test]
+async fn grouping_sets_defaults_and_variables_that_repeat_a_long_value_stay_within_the_limit() {
+    let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
+    cluster.wait_ready().await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.unwrap();
+
+    let columns = numbered("n * # AS c#", 9, ", ");
+    rows(
+        &client,
+        &format!("CREATE TABLE t AS SELECT repeat('x', 999999 + n) AS b, {columns} FROM generate_series(1, 2) n"),
+    )
+    .await;
+    let cube = format!("SELECT max(b) AS b, count(*) AS n FROM t GROUP BY CUBE ({})", numbered("c#", 9, ", "));
+    let totals = format!("SELECT count(*), sum(n), sum(octet_length(b)) FROM ({cube}) groups");
+    assert_eq!(rows(&client, &totals).await, "1022|1024|1022000512");
+
+    rows(&client, "CREATE TABLE short AS SELECT generate_series(1, 3000) AS n").await;
+    rows(&client, "ALTER TABLE short ADD b text DEFAULT repeat('x', 500000); SET flaredb.columnar = 'force'").await;
+    assert_eq!(rows(&client, "SELECT sum(octet_length(b)) FROM short").await, "1500000000");
+
+    let copies = numbered("b", 300, ", ");
+    for (variables, body) in [
+        (numbered("v# text := b;", 300, " "), String::new()),
+        (String::new(), format!("RAISE DEBUG '{}', {copies};", "% ".repeat(300))),
+        (String::new(), format!("EXECUTE 'SELECT 1' USING {copies};")),
+    ] {
+        let block = format!("DO $$DECLARE b text := repeat('x', 5000000); {variables} BEGIN {body} END$$");
+        assert_eq!(refusal(&client, &block).await, "53200");
+    }
+    let peak = mib(node, "VmHWM:") - mib(node, "RssFile:");
+    assert!(peak <= 512, "{peak} MiB");
+}
+
 #[tokio::test]
 async fn a_body_or_a_generated_statement_that_is_too_long_to_parse_gets_53200() {
     let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);

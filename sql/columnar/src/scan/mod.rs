@@ -194,6 +194,7 @@ impl RegionTable {
         });
         let predicate = Predicate::new(conditions.collect::<Result<_>>()?, join_filters);
 
+        crate::repeat_check::check_defaults(&self.table, &columns).map_err(crate::failure::external)?;
         let spec = ScanSpec::encode(&self.table, &columns);
         Ok(ScanShape { spec, schema, width, predicate, order, limit: None, counted_table: None })
     }
