@@ -49,6 +49,8 @@ pub enum Feature {
     ProviderCases,
     /// A stored definition that names the fields of a whole row.
     NamedRows,
+    /// A backup's manifest that says whether its cluster is encrypted.
+    EncryptedSource,
     /// A table named [`UPGRADE_TEST_TABLE`]. It stands for a new format in the tests of rolling upgrades.
     UpgradeTest,
 }
@@ -65,6 +67,7 @@ impl Feature {
             | Feature::TableClaims
             | Feature::XidLogs
             | Feature::NamedRows
+            | Feature::EncryptedSource
             | Feature::ProviderCases
             | Feature::UnaccentRules => 9,
             Feature::UpgradeTest => NEXT_FOR_TESTS,
@@ -84,6 +87,7 @@ impl Feature {
             Feature::UnaccentRules => "creating or updating the extension unaccent",
             Feature::NamedRows => "keeping the fields of a whole row in a stored query",
             Feature::ProviderCases => "the cases of a locale provider",
+            Feature::EncryptedSource => "marking the backups of an encrypted cluster",
             Feature::UpgradeTest => "the table that tests upgrades",
         }
     }

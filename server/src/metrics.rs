@@ -277,9 +277,12 @@ fn add_replication_metrics(scrape: &ScrapeRegistry, status: &ReplicationStatus) 
     scrape.seconds_gauges("subscription_lag_seconds", help, &["database", "subscription"], lags);
 
     let is_failing = backup.as_ref().is_some_and(|backup| backup.error.is_some());
-    scrape.gauge("backup_failing", "1 while scheduled backups or their change log fail.", is_failing.into());
+    let help = "1 while scheduled backups or their change log fail, and for an hour after a file was found damaged.";
+    scrape.gauge("backup_failing", help, is_failing.into());
     let lags = backup.iter().map(|backup| (vec![], backup.lag_seconds));
     scrape.seconds_gauges("backup_lag_seconds", "Age of the last time that can be restored.", &[], lags);
+    let ages = backup.iter().map(|backup| (vec![], backup.verified_seconds_ago));
+    scrape.seconds_gauges("backup_verified_age_seconds", "Age of the last read of all restorable times.", &[], ages);
     if let Some(time_ms) = backup.as_ref().and_then(|backup| backup.last_backup_ms) {
         scrape.gauge("backup_last_timestamp_seconds", "The time of the newest scheduled backup.", time_ms / 1000);
     }

@@ -1,7 +1,7 @@
 //! Takes a backup: exports the cluster's key ranges at one snapshot, and writes the files and the manifest.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     time::Duration,
@@ -13,7 +13,8 @@ use futures::{StreamExt, TryStreamExt, future::join_all, stream};
 use kv::{Clock, MonotonicClock};
 use platform::clock::SystemClock;
 use proto::{
-    KeyRange,
+    KeyRange, Timestamp,
+    version::Feature,
     wire::{ActivityRequest, BackupFile, BackupSnapshot, BeginBackupRequest, BeginBackupResponse, ExportRequest},
 };
 use tokio::time::timeout;
@@ -21,8 +22,7 @@ use tools::progress::{self, ProgressBar};
 
 use super::{
     Nodes, Storage,
-    encryption::KeyMismatch,
-    format::{self, FORMAT, FileEntry, Manifest, UnsupportedVersion},
+    format::{self, FORMAT, FileEntry, Manifest},
     nodes::backup_client,
 };
 
@@ -44,6 +44,12 @@ const RENEW_EVERY: Duration = Duration::from_secs(crate::cluster::SNAPSHOT_TERM.
 /// The timeout for asking one node to keep protecting the backup's snapshot from garbage collection. A slower node is
 /// skipped.
 const RENEW_PATIENCE: Duration = Duration::from_secs(3);
+/// In a bucket, a backup by hand shares no file that is older than this. A lifecycle rule may be about to take it.
+const MAX_SHARED_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How long a failed backup tries to delete its files.
+const CLEAN_UP_PATIENCE: Duration = Duration::from_secs(30);
+/// How often a data file is tried, each time under a new name.
+const PUT_ATTEMPTS: u32 = 3;
 
 /// Who takes a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +60,10 @@ pub enum Trigger {
         full_speed: bool,
     },
     /// The cluster's schedule.
-    Schedule,
+    Schedule {
+        /// For how long it keeps backups. In a bucket, older files are not shared.
+        retention: Duration,
+    },
 }
 
 struct BackupJob<'a> {
@@ -64,10 +73,10 @@ struct BackupJob<'a> {
     snapshot: BackupSnapshot,
     /// The id of the previous backup.
     previous_id: Option<u64>,
-    /// The names of the previous backup's files, by their checksums.
+    /// The names of the previous backup's files that may be shared, by their checksums.
     earlier_files: BTreeMap<Vec<u8>, String>,
-    /// The number in the name of the next new file.
-    next_file: Cell<u64>,
+    /// The paths of all files that this backup has tried to write.
+    new_paths: RefCell<Vec<String>>,
     is_cluster_busy: Cell<bool>,
     bytes_written: Cell<u64>,
 }
@@ -75,10 +84,11 @@ struct BackupJob<'a> {
 /// Backs the cluster up. Returns the manifest and the bytes newly written.
 pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow::Result<(Manifest, u64)> {
     storage.check_cluster(nodes.cluster_id).await?;
+    storage.renew_key().await?;
 
-    let previous = previous_backup(nodes, storage).await?;
+    // A manifest of a version that this build cannot read fails the backup: the location could be neither listed nor pruned.
+    let previous = storage.newest_manifest().await?.filter(|manifest| manifest.cluster == nodes.cluster_id);
     let borders = file_boundaries(nodes, previous.as_ref()).await?;
-    let earlier_files = previous.iter().flat_map(Manifest::all_files);
     let log_end = storage.log_end().await?;
 
     let response =
@@ -87,6 +97,9 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
     // After an unsafe recovery with a late clock, a restore would apply the old timeline's log to this backup.
     ensure!(snapshot.ts > log_end.0, "the change log in {storage} is ahead of the cluster's clock: try again later");
 
+    let is_shareable =
+        |file: &&FileEntry| is_young(file, Timestamp(snapshot.ts), trigger) || !storage.location().is_bucket();
+    let earlier_files = previous.iter().flat_map(Manifest::all_files).filter(is_shareable);
     let job = BackupJob {
         nodes,
         storage,
@@ -94,29 +107,36 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
         snapshot,
         previous_id: previous.as_ref().map(|manifest| manifest.id),
         earlier_files: earlier_files.map(|file| (file.sha256.clone(), file.name.clone())).collect(),
-        next_file: Cell::new(0),
+        new_paths: RefCell::default(),
         is_cluster_busy: Cell::new(false),
         bytes_written: Cell::new(0),
     };
 
     let full_speed = trigger == Trigger::Command { full_speed: true };
-    let manifest = tokio::select! {
-        manifest = job.run(response, &borders) => manifest?,
+    let exported = tokio::select! {
+        manifest = job.run(response, &borders) => manifest,
         never = job.renew_snapshot() => match never {},
         never = job.monitor_sql_load(), if !full_speed => match never {},
     };
+    if exported.is_err() {
+        // The files of failed backups must not fill the location. A schedule's retention deletes those that stay.
+        let _ = timeout(CLEAN_UP_PATIENCE, storage.location().delete(job.new_paths.take())).await;
+    }
+
+    // The manifest is written last, so that a listed backup has all its files.
+    let manifest = exported?;
+    storage.put_manifest(&manifest).await?;
     Ok((manifest, job.bytes_written.get()))
 }
 
-/// Returns the newest backup in the location, if it is of this cluster and its manifest is intact. Fails if it has
-/// another key, because all files of a location share one. Also fails if this build cannot read its cluster version,
-/// because the location could then be neither listed nor pruned.
-async fn previous_backup(nodes: &Nodes, storage: &Storage) -> anyhow::Result<Option<Manifest>> {
-    let Some(id) = storage.ids().await?.pop() else { return Ok(None) };
-    match storage.manifest(id).await {
-        Err(error) if error.is::<KeyMismatch>() || error.is::<UnsupportedVersion>() => Err(error),
-        manifest => Ok(manifest.ok().filter(|manifest| manifest.cluster == nodes.cluster_id)),
-    }
+/// Returns whether a backup at `now` may share `file` in a bucket.
+fn is_young(file: &FileEntry, now: Timestamp, trigger: Trigger) -> bool {
+    let max_age = match trigger {
+        Trigger::Command { .. } => MAX_SHARED_AGE,
+        Trigger::Schedule { retention } => retention,
+    };
+    let written_ms = format::file_timestamp(&file.name).map_or(0, Timestamp::physical_ms);
+    Duration::from_millis(now.physical_ms().saturating_sub(written_ms)) <= max_age
 }
 
 /// Returns the keys at which to divide the backup into files. They are the same as in the `previous` backup, if there
@@ -147,7 +167,7 @@ impl BackupJob<'_> {
 
         let progress = match self.trigger {
             Trigger::Command { .. } => progress::bar("backing up", pieces.len(), "ranges"),
-            Trigger::Schedule => ProgressBar::hidden(),
+            Trigger::Schedule { .. } => ProgressBar::hidden(),
         };
         let exports = stream::iter(pieces).map(|piece| self.export_range(piece)).buffer_unordered(WORKERS);
         let mut files: Vec<FileEntry> = exports.inspect(|_| progress.inc(1)).try_concat().await?;
@@ -160,21 +180,19 @@ impl BackupJob<'_> {
             ensure!(self.storage.ids().await?.contains(&id), message);
         }
 
-        let manifest = Manifest {
+        let cluster_version = self.nodes.cluster_version().await?;
+        Ok(Manifest {
             format: FORMAT,
             id: self.snapshot.ts,
             cluster: self.nodes.cluster_id,
             next_id: response.next_id,
             catalog,
             files,
-            cluster_version: self.nodes.cluster_version().await?,
-            scheduled: self.trigger == Trigger::Schedule,
+            cluster_version,
+            scheduled: matches!(self.trigger, Trigger::Schedule { .. }),
+            encrypted_source: self.nodes.has_encrypted_store() && cluster_version >= Feature::EncryptedSource.since(),
             clock_history: self.nodes.cluster_time().await?.1,
-        };
-
-        // The manifest is written last, so that a listed backup has all its files.
-        self.storage.put_manifest(&manifest).await?;
-        Ok(manifest)
+        })
     }
 
     async fn export_range(&self, mut range: KeyRange) -> anyhow::Result<Vec<FileEntry>> {
@@ -202,17 +220,34 @@ impl BackupJob<'_> {
         Ok(files)
     }
 
+    /// Stores a file, unless the previous backup has the same and that can be read.
     async fn store_file(&self, start: &[u8], file: BackupFile) -> anyhow::Result<FileEntry> {
-        let number = self.next_file.get();
-        let mut entry = FileEntry::of(start, &file, format::file_path(self.snapshot.ts, number));
-        match self.earlier_files.get(&entry.sha256) {
-            Some(name) => entry.name.clone_from(name),
-            None => self.next_file.set(number + 1),
+        let mut entry = FileEntry::of(start, &file, String::new());
+        if let Some(name) = self.earlier_files.get(&entry.sha256) {
+            entry.name.clone_from(name);
+            if self.storage.read_file(&entry).await.is_ok() {
+                return Ok(entry);
+            }
         }
 
-        let written = self.storage.put_file(&entry, file.content).await?;
-        self.bytes_written.update(|before| before + written);
+        let mut attempts = 1;
+        entry.name = self.new_path();
+        while let Err(error) = self.storage.put(&entry.name, file.content.clone()).await {
+            if attempts == PUT_ATTEMPTS {
+                return Err(error);
+            }
+            attempts += 1;
+            entry.name = self.new_path();
+        }
+        self.bytes_written.update(|before| before + entry.bytes);
         Ok(entry)
+    }
+
+    fn new_path(&self) -> String {
+        let mut paths = self.new_paths.borrow_mut();
+        let path = format::file_path(self.snapshot.ts, paths.len() as u64);
+        paths.push(path.clone());
+        path
     }
 
     /// Keeps renewing the backup snapshot's protection from garbage collection. It renews on every node, so that the

@@ -7,8 +7,8 @@
 //! Each file has its own key, which HKDF-SHA256 derives from the location's key and a random salt. So the nonce can be
 //! constant, however many files there are. The file's path is authenticated too, so files cannot be exchanged.
 //!
-//! The location's key is random, and lies in the location, sealed with the operator's master key. So a new master key
-//! rewrites only that.
+//! The location's key is random, and lies in the location, sealed with the operator's master key (`sealed_key`). So a new
+//! master key changes only that.
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
@@ -20,15 +20,12 @@ use ring::{
     rand::{SecureRandom, SystemRandom},
 };
 
-/// The two files of an encrypted location that each hold its sealed key.
-pub(crate) const KEY_COPIES: [&str; 2] = ["key", "key.copy"];
-
 const MAGIC: &[u8; 8] = b"FLAREDB\x01";
 const ID_BYTES: usize = 8;
 const SALT_BYTES: usize = 32;
 const HEADER_BYTES: usize = MAGIC.len() + ID_BYTES + SALT_BYTES;
 /// The number of bytes by which encryption makes a file longer.
-pub(crate) const OVERHEAD_BYTES: u64 = HEADER_BYTES as u64 + 16;
+const OVERHEAD_BYTES: u64 = HEADER_BYTES as u64 + 16;
 
 /// A file was written with another key than the reader's, or only one of the two uses a key.
 #[derive(Debug, thiserror::Error)]
@@ -51,12 +48,12 @@ impl EncryptionKey {
         Ok(EncryptionKey(Key::random()?))
     }
 
-    /// Returns the content of the [`KEY_COPIES`], in which the current master key seals this key.
+    /// Returns the content of a file in which the current master key seals this key.
     pub(crate) fn seal(&self, master_keys: &MasterKeys, generation: u64) -> anyhow::Result<Bytes> {
         Ok(master_keys.seal(generation, self.0.as_bytes())?.into())
     }
 
-    /// Returns the key in the newest intact one of the [`KEY_COPIES`] of `location`, and that copy's generation.
+    /// Returns the key in the newest intact one of the sealed `copies` of `location`, and that copy's generation.
     pub(crate) fn unseal(master_keys: &MasterKeys, copies: &[Vec<u8>], location: &str) -> anyhow::Result<(Self, u64)> {
         let unsealed = master_keys.unseal(copies).map_err(|error| match error {
             UnsealError::WrongKey { .. } => anyhow!("{}: {error}", KeyMismatch::Different(location.to_owned())),
@@ -64,6 +61,11 @@ impl EncryptionKey {
         })?;
         let key = unsealed.content[..].try_into().with_context(|| format!("{location} has a key of a wrong length"))?;
         Ok((EncryptionKey(Key::new(key)), unsealed.generation))
+    }
+
+    /// Returns whether both are the same key.
+    pub(crate) fn is_same(&self, other: &EncryptionKey) -> bool {
+        self.fingerprint() == other.fingerprint()
     }
 
     /// Returns a fingerprint, by which a wrong key is told from a damaged file.
@@ -79,6 +81,13 @@ impl EncryptionKey {
     }
 }
 
+/// Returns bytes from the system's source of randomness.
+pub(crate) fn random_bytes<const COUNT: usize>() -> anyhow::Result<[u8; COUNT]> {
+    let mut bytes = [0; COUNT];
+    SystemRandom::new().fill(&mut bytes).map_err(|_| anyhow!("the system gives no random bytes"))?;
+    Ok(bytes)
+}
+
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
@@ -87,9 +96,7 @@ fn nonce() -> Nonce {
 pub(crate) fn seal(key: Option<&EncryptionKey>, path: &str, content: Bytes) -> anyhow::Result<Bytes> {
     let Some(key) = key else { return Ok(content) };
 
-    let mut salt = [0; SALT_BYTES];
-    SystemRandom::new().fill(&mut salt).map_err(|_| anyhow!("the system gives no random bytes"))?;
-
+    let salt = random_bytes::<SALT_BYTES>()?;
     let mut file = Vec::with_capacity(content.len() + OVERHEAD_BYTES as usize);
     for part in [&MAGIC[..], &key.fingerprint()[..], &salt[..], &content[..]] {
         file.extend_from_slice(part);

@@ -6,7 +6,8 @@
 //!   log/SINCE-UNTIL.json         a SegmentManifest of the change log, framed like a Manifest
 //!   changes/SINCE-TERM-N.zst     one Zstandard frame with length-delimited LoggedChange messages (backup.proto)
 //!   schedule.json                a LocationReservation, framed like a Manifest
-//!   standbys/CLUSTER.json        a StandbyMarker, framed like a Manifest
+//!   standbys/CLUSTER-RENEWED-POSITION.json   a StandbyMarker, framed like a Manifest; release 0.2 wrote CLUSTER.json
+//!   probes/RANDOM                shows that the location can be written
 //! ```
 //!
 //! Timestamps in names have 20 digits. With a key, each of these files is encrypted as a whole (`encryption.rs`).
@@ -42,6 +43,8 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const CHANGES: &str = "changes";
 /// The folder of the markers of standbys.
 pub(crate) const STANDBYS: &str = "standbys";
+/// The folder of files that nobody reads.
+pub(crate) const PROBES: &str = "probes";
 /// The path of the [`LocationReservation`].
 pub(crate) const RESERVATION: &str = "schedule.json";
 
@@ -74,6 +77,9 @@ pub struct Manifest {
     /// Whether a schedule has taken the backup, and so deletes it after its retention.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub scheduled: bool,
+    /// Whether the cluster has encrypted stores. From cluster version 9 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted_source: bool,
     /// The cluster's clock history at the end of the backup.
     #[serde(default, skip_serializing_if = "is_without_jumps", with = "history_text")]
     pub clock_history: ClockHistory,
@@ -204,19 +210,34 @@ impl fmt::Display for UnsupportedVersion {
 
 impl std::error::Error for UnsupportedVersion {}
 
+/// Returns whether `error` says that a manifest is of a version that this build cannot read, as opposed to damaged.
+pub(crate) fn is_foreign(error: &anyhow::Error) -> bool {
+    error.is::<UnsupportedVersion>()
+}
+
 /// Decodes the manifest of a backup or of a segment. Fails on an unknown format or a wrong checksum, and with
 /// [`UnsupportedVersion`].
 pub(crate) fn decode<M: Serialize + DeserializeOwned>(bytes: &[u8]) -> anyhow::Result<M> {
     let sealed = parse(bytes)?;
 
-    // Another version may have other fields, so check it first: such a manifest must not be reported as damaged. The
-    // manifests of version 1 name no version.
+    // Another version may have other fields, and so another checksum: such a manifest must not be reported as damaged.
+    // The manifests of version 1 name no version.
     let version = sealed.manifest["cluster_version"].as_u64().unwrap_or(1);
     if !(u64::from(OLDEST)..=u64::from(LATEST)).contains(&version) {
+        ensure!(has_own_checksum(bytes), "the manifest is damaged: its checksum is wrong");
         return Err(UnsupportedVersion(version).into());
     }
 
     verify(sealed)
+}
+
+/// Returns whether a manifest with any fields has its checksum. None of their texts has white space.
+fn has_own_checksum(bytes: &[u8]) -> bool {
+    let compact = Vec::from_iter(bytes.iter().copied().filter(|byte| !byte.is_ascii_whitespace()));
+    let framed =
+        std::str::from_utf8(&compact).ok().and_then(|text| text.strip_prefix(r#"{"sha256":""#)?.strip_suffix('}'));
+    let parts = framed.and_then(|text| text.split_once(r#"","manifest":"#));
+    parts.is_some_and(|(sha256, manifest)| hex::encode(Sha256::digest(manifest)) == sha256)
 }
 
 /// Decodes a location's reservation, which has no data and so no cluster version. Fails on an unknown format or a
@@ -269,9 +290,24 @@ pub(crate) fn segment_path_prefix(since: Timestamp) -> String {
     format!("{LOG}/{:020}", since.0)
 }
 
-/// Returns the path of the marker of the standby with the cluster id `cluster`.
-pub(crate) fn standby_marker_path(cluster: u64) -> String {
-    format!("{STANDBYS}/{cluster:020}.json")
+/// Returns the path of a marker of the standby with the cluster id `cluster`.
+pub(crate) fn standby_marker_path(cluster: u64, marker: &StandbyMarker) -> String {
+    format!("{STANDBYS}/{cluster:020}-{:020}-{:020}.json", marker.renewed_at, marker.position)
+}
+
+fn numbers_in_name(path: &str) -> Option<Vec<u64>> {
+    path.split_once('/')?.1.strip_suffix(".json")?.split('-').map(|number| number.parse().ok()).collect()
+}
+
+/// Returns the cluster id of the standby whose marker has this path.
+pub(crate) fn standby_of_marker(path: &str) -> Option<u64> {
+    numbers_in_name(path)?.first().copied()
+}
+
+/// Returns the marker that has this path, if the path tells it.
+pub(crate) fn standby_marker_in_name(path: &str) -> Option<StandbyMarker> {
+    let [_, renewed_at, position] = numbers_in_name(path)?[..] else { return None };
+    Some(StandbyMarker { format: FORMAT, position, renewed_at })
 }
 
 /// Returns the span of the segment whose manifest has this path.
@@ -280,8 +316,9 @@ pub(crate) fn segment_span(path: &str) -> Option<Span> {
     Some(Span { since: file_timestamp(path)?, until: Timestamp(until) })
 }
 
-/// Returns the path of a data file of the segment that the term `term` begins after `since`.
-pub(crate) fn changes_path(since: Timestamp, term: u64, number: usize) -> String {
+/// Returns the path of a data file of the segment that the term `term` begins after `since`. `number` counts the
+/// attempts to store one.
+pub(crate) fn changes_path(since: Timestamp, term: u64, number: u64) -> String {
     format!("{CHANGES}/{:020}-{term:020}-{number}.zst", since.0)
 }
 
@@ -396,12 +433,14 @@ mod tests {
             catalog: entry.clone(),
             files: vec![entry],
             scheduled: true,
+            encrypted_source: true,
             clock_history: ClockHistory::default().with_jump(5, -3),
         };
         let text = String::from_utf8(encode(&manifest).unwrap()).unwrap();
         assert_eq!(decode::<Manifest>(text.as_bytes()).unwrap(), manifest);
         let refusal = |from, to| decode::<Manifest>(text.replace(from, to).as_bytes()).unwrap_err().to_string();
         assert!(refusal("\"next_id\": 9", "\"next_id\": 8").contains("checksum"));
+        assert!(refusal("\"cluster_version\"", "\"cluster_wersion\"").contains("checksum"));
         assert!(refusal("\"format\": 1", "\"format\": 2").contains("format 2"));
 
         for (cluster_version, advice) in [(OLDEST - 1, "pg_dump"), (LATEST + 1, "this build reads")] {

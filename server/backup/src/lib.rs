@@ -9,7 +9,7 @@
 //! on another node. The manifest is written last, so an interrupted backup is never listed or restored.
 //!
 //! Backups in one location share files. A backup splits its key ranges where the previous one did, and stores only the
-//! files that have changed.
+//! files that have changed. No file is ever replaced (`location`), and a schedule reads its files back (`upkeep`).
 //!
 //! A schedule also stores the change log ([`Scheduler`]). A restore applies it to a backup's rows on their way to the
 //! nodes ([`RestorePoint`]). A [`standby`] goes on applying it.
@@ -19,19 +19,24 @@ mod create;
 pub mod database;
 mod encryption;
 pub mod format;
-mod local_file;
+mod location;
 mod log_writer;
 mod net_changes;
 mod nodes;
+pub mod promotion;
+mod proof;
 pub mod restore;
 mod restore_point;
 mod retention;
 mod scheduler;
+mod sealed_key;
 pub mod standby;
 mod storage;
 mod timeline;
+mod upkeep;
 
 pub use self::create::{Trigger, take};
+pub use self::location::absolute_place;
 pub use self::nodes::Nodes;
 pub use self::restore::restore;
 pub use self::restore_point::{RestorePlan, RestorePoint};

@@ -1,7 +1,7 @@
 //! Writes the change log to a backup location, one segment after another.
 //!
-//! A segment is a fact about the cluster's history, and no file of it is ever overwritten. So a node that has lost the
-//! schedule without noticing can only add a segment that overlaps others, which does no harm.
+//! A segment is a fact about the cluster's history, and each attempt at a file has a new name. So a put that arrives
+//! late, or a node that has lost the schedule without noticing, can only add a segment that overlaps others.
 
 use gateway::Gateway;
 use platform::clock::on_thread;
@@ -23,6 +23,8 @@ struct OpenSegment<'a> {
     term: u64,
     since: Timestamp,
     files: Vec<FileEntry>,
+    /// The number of puts of data files in this term, also of those that have failed.
+    attempts: u64,
     /// The encoded changes that are in no file yet.
     buffer: Vec<u8>,
     buffered_changes: u64,
@@ -50,7 +52,8 @@ impl OpenSegment<'_> {
         let buffer = self.buffer.clone();
         let count = self.buffered_changes;
         let file = on_thread(move || format::compress(&buffer, count)).await?;
-        let name = format::changes_path(self.since, self.term, self.files.len());
+        let name = format::changes_path(self.since, self.term, self.attempts);
+        self.attempts += 1;
         let entry = FileEntry::of(&[], &file, name);
         self.storage.put(&entry.name, file.content).await?;
 
@@ -85,6 +88,7 @@ impl<'a> LogWriter<'a> {
             term: term.number(),
             since,
             files: Vec::new(),
+            attempts: 0,
             buffer: Vec::new(),
             buffered_changes: 0,
         };

@@ -18,6 +18,7 @@ use platform::{
 use proto::{
     KeyRange, Timestamp,
     clock_history::ClockHistory,
+    store::EncryptionCounts,
     wire::{
         BackupSchedule, BackupScheduleState, ClusterStatusResponse, GetBackupScheduleRequest, RegionStatus,
         ScanRegionsRequest, SetBackupScheduleRequest, StoreState,
@@ -48,6 +49,8 @@ struct Node {
 pub struct Nodes {
     /// The cluster's id.
     pub(crate) cluster_id: u64,
+    /// How many of its stores are encrypted.
+    encryption: EncryptionCounts,
     nodes: Vec<Node>,
 }
 
@@ -75,7 +78,18 @@ impl Nodes {
             }
         }
 
-        Ok(Nodes { cluster_id: status.cluster_id, nodes })
+        let encryption = EncryptionCounts::of(status.stores.iter().filter_map(|status| status.store.as_ref()));
+        Ok(Nodes { cluster_id: status.cluster_id, encryption, nodes })
+    }
+
+    /// Returns whether some store of the cluster is encrypted.
+    pub fn has_encrypted_store(&self) -> bool {
+        self.encryption.on > 0
+    }
+
+    /// Returns whether some store is encrypted, and none is known not to be.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.has_encrypted_store() && !self.encryption.is_mixed()
     }
 
     /// Replaces the cluster's backup schedule, or removes it.
@@ -173,10 +187,8 @@ impl Nodes {
     /// response.
     pub(crate) async fn regions(&self, start: &[u8], limit: u32) -> anyhow::Result<Vec<RegionStatus>> {
         let request = ScanRegionsRequest { range: Some((&KeyRange::new(start.to_vec(), Bytes::new())).into()), limit };
-        Ok(self
-            .call_with_retry(None, async |node| AdminClient::new(node).list_regions(request.clone()).await)
-            .await?
-            .regions)
+        let admin = |node: Channel| AdminClient::new(node).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        Ok(self.call_with_retry(None, async |node| admin(node).list_regions(request.clone()).await).await?.regions)
     }
 
     /// The store that leads the region of a key.

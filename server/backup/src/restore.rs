@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use kv::SortedRun;
@@ -25,6 +26,24 @@ const REGION_BYTES: u64 = 64 << 20;
 const BORDERS_AT_ONCE: usize = 64;
 /// How long a node may take to place the empty regions of all tables that have constraints.
 const PLACEMENT_LIMIT: Duration = Duration::from_secs(3600);
+
+/// Fails if the cluster cannot read the formats of `point`. Without `allows_unencrypted`, also fails if it would store
+/// the rows of an encrypted cluster in plain text.
+pub async fn check_target(nodes: &Nodes, point: &RestorePoint<'_>, allows_unencrypted: bool) -> anyhow::Result<()> {
+    let needed = point.cluster_version();
+    let active = nodes.cluster_version().await?;
+    ensure!(
+        needed <= active,
+        "the backup has cluster version {needed}, and the cluster only {active}: upgrade it first"
+    );
+
+    ensure!(
+        !point.plan().manifest.encrypted_source || nodes.is_encrypted() || allows_unencrypted,
+        "the backup is of an encrypted cluster, and this one would store its rows in plain text: start all nodes with a \
+         master key, or say --allow-unencrypted"
+    );
+    Ok(())
+}
 
 /// Restores `point` into a new cluster, or resumes doing so. Returns the names of the databases that are left out, or
 /// `None` if `point` was already restored there. Without `allows_misplaced`, fails before the first row if the stores for

@@ -43,6 +43,8 @@ pub struct RestorePlan {
     /// The location's clock history, by which times are shown.
     pub clock_history: ClockHistory,
     segments: Vec<Span>,
+    /// Whether all files of the backup have just been read.
+    is_backup_checked: bool,
 }
 
 /// What a restored cluster must allow for.
@@ -52,22 +54,85 @@ struct ClusterRequirements {
     cluster_version: u32,
 }
 
-/// Describes the times that a location can restore, for an error message.
-fn describe_restorable_times(backups: &[Timestamp], segments: &[Span], history: &ClockHistory) -> String {
-    let log = timeline::merge_spans(segments.to_vec());
-    let mut windows = BTreeMap::new();
-    for backup in backups {
-        windows.entry(timeline::latest_restorable_ts(&log, *backup).unwrap_or(*backup)).or_insert(*backup);
+/// What a location lists.
+struct Inventory {
+    backups: Vec<Timestamp>,
+    segments: Vec<Span>,
+    clock_history: ClockHistory,
+}
+
+impl Inventory {
+    async fn of(storage: &Storage) -> anyhow::Result<Inventory> {
+        let backups = Vec::from_iter(storage.ids().await?.into_iter().map(Timestamp));
+        ensure!(!backups.is_empty(), "there is no backup in {storage}");
+
+        // The history only shows times here, so a manifest that is not needed does not stop the restore.
+        let clock_history = storage.clock_history().await.unwrap_or_default();
+        Ok(Inventory { backups, segments: storage.list_segments().await?, clock_history })
     }
 
-    let text = |(until, from): (Timestamp, Timestamp)| {
-        if until == from {
-            format!("the backup of {}", time_text(from, history))
-        } else {
-            format!("{} to {}", time_text(format::rounded_up(from), history), time_text(until, history))
+    /// Returns the time that `ts` means: without one, the latest.
+    fn resolve(&self, ts: Option<Timestamp>) -> Timestamp {
+        let ends = self.segments.iter().map(|segment| segment.until).chain(self.backups.iter().copied());
+        let ts = ts.or(ends.max()).unwrap_or_default();
+
+        // A backup's time is listed in whole milliseconds, and that time means the backup.
+        self.backups.iter().copied().find(|backup| Timestamp::new(backup.physical_ms(), 0) == ts).unwrap_or(ts)
+    }
+
+    /// Returns the backups up to `ts`, newest first.
+    fn backups_before(&self, ts: Timestamp) -> impl Iterator<Item = Timestamp> {
+        self.backups.iter().rev().copied().filter(move |backup| *backup <= ts)
+    }
+
+    /// Returns the error for a time that cannot be restored. It names the times that can.
+    fn refusal(&self, ts: Timestamp, reason: &str) -> anyhow::Error {
+        let log = timeline::merge_spans(self.segments.clone());
+        let mut windows = BTreeMap::new();
+        for backup in &self.backups {
+            windows.entry(timeline::latest_restorable_ts(&log, *backup).unwrap_or(*backup)).or_insert(*backup);
         }
-    };
-    format!("restorable: {}", Vec::from_iter(windows.into_iter().map(text)).join(", "))
+
+        let describe = |(until, from): (Timestamp, Timestamp)| {
+            if until == from {
+                format!("the backup of {}", self.text(from))
+            } else {
+                format!("{} to {}", self.text(format::rounded_up(from)), self.text(until))
+            }
+        };
+        let windows = Vec::from_iter(windows.into_iter().map(describe));
+        anyhow!("{} cannot be restored: {reason}\nrestorable: {}", self.text(ts), windows.join(", "))
+    }
+
+    fn text(&self, ts: Timestamp) -> String {
+        time_text(ts, &self.clock_history)
+    }
+
+    /// Returns the segments that bring `backup` forward to `ts`.
+    fn segments_between(&self, backup: Timestamp, ts: Timestamp) -> anyhow::Result<Vec<Span>> {
+        if backup > ts {
+            return Err(self.refusal(ts, &format!("backup {} is younger", backup.0)));
+        }
+
+        let chosen = timeline::segments_to_restore(&self.segments, &self.backups, Span { since: backup, until: ts });
+        let reason = |shortfall| match shortfall {
+            CoverageError::End(end) => format!("no change log follows {}", self.text(end)),
+            CoverageError::Gap(gap) => format!(
+                "the change log has a gap from {} to {}; {} is missing",
+                self.text(gap.since),
+                self.text(gap.until),
+                format::segment_path(gap)
+            ),
+        };
+        chosen.map_err(|shortfall| self.refusal(ts, &reason(shortfall)))
+    }
+
+    async fn plan(&self, storage: &Storage, backup: Option<Timestamp>, ts: Timestamp) -> anyhow::Result<RestorePlan> {
+        let backup = backup.ok_or_else(|| self.refusal(ts, "the oldest backup is younger"))?;
+        let manifest = storage.manifest(backup.0).await?;
+        let segments = self.segments_between(backup, ts)?;
+        Ok(RestorePlan { manifest, ts, clock_history: self.clock_history.clone(), segments, is_backup_checked: false })
+    }
 }
 
 impl RestorePlan {
@@ -76,43 +141,67 @@ impl RestorePlan {
     ///
     /// Fails if the time is not restorable, and then names the times that are.
     pub async fn choose(storage: &Storage, id: Option<u64>, ts: Option<Timestamp>) -> anyhow::Result<Self> {
-        let backups = Vec::from_iter(storage.ids().await?.into_iter().map(Timestamp));
-        let newest = *backups.last().with_context(|| format!("there is no backup in {storage}"))?;
-        let segments = storage.list_segments().await?;
-        let latest = segments.iter().map(|segment| segment.until).fold(newest, Timestamp::max);
-        let ts = ts.or(id.map(Timestamp)).unwrap_or(latest);
-        // A backup's time is listed in whole milliseconds, and that time means the backup.
-        let is_listed_as_ts = |backup: &Timestamp| Timestamp::new(backup.physical_ms(), 0) == ts;
-        let ts = backups.iter().copied().find(is_listed_as_ts).unwrap_or(ts);
+        let inventory = Inventory::of(storage).await?;
+        let id = id.map(Timestamp);
+        let ts = inventory.resolve(ts.or(id));
+        inventory.plan(storage, id.or(inventory.backups_before(ts).next()), ts).await
+    }
 
-        // The history only shows times here, so a damaged manifest that is not needed does not stop the restore.
-        let clock_history = storage.clock_history().await.unwrap_or_default();
-        let text = |ts: Timestamp| time_text(ts, &clock_history);
-        let refusal = |reason: String| {
-            let restorable = describe_restorable_times(&backups, &segments, &clock_history);
-            anyhow!("{} cannot be restored: {reason}\n{restorable}", text(ts))
+    /// Like [`Self::choose`] without an id, but reads the backup. If that is damaged, an earlier one is taken which the
+    /// log brings to the same time, and `warn` is told.
+    pub async fn choose_intact(storage: &Storage, ts: Option<Timestamp>, warn: &dyn Fn(&str)) -> anyhow::Result<Self> {
+        let inventory = Inventory::of(storage).await?;
+        let ts = inventory.resolve(ts);
+        let mut faults = BTreeMap::new();
+        let mut intact_plan = async |backup: Option<Timestamp>| {
+            let plan = inventory.plan(storage, backup, ts).await?;
+            plan.check(plan.backup_faults(storage, &mut faults).await)?;
+            anyhow::Ok(RestorePlan { is_backup_checked: true, ..plan })
         };
 
-        let id = id.or(backups.iter().rfind(|backup| **backup <= ts).map(|backup| backup.0));
-        let manifest = storage.manifest(id.ok_or_else(|| refusal("the oldest backup is younger".to_owned()))?).await?;
-        let since = Timestamp(manifest.id);
-        if since > ts {
-            return Err(refusal(format!("backup {} is younger", manifest.id)));
+        let mut backups = inventory.backups_before(ts);
+        let first_error = match intact_plan(backups.next()).await {
+            Ok(plan) => return Ok(plan),
+            Err(error) => error,
+        };
+        for backup in backups.take_while(|backup| inventory.segments_between(*backup, ts).is_ok()) {
+            if let Ok(plan) = intact_plan(Some(backup)).await {
+                warn(&format!("the restore starts from the earlier backup {}: {first_error:#}", backup.0));
+                return Ok(plan);
+            }
+        }
+        Err(first_error)
+    }
+
+    /// Returns what is wrong with the backup's files. `known` has the faults of other backups, which may share them.
+    async fn backup_faults(&self, storage: &Storage, known: &mut BTreeMap<String, String>) -> Vec<String> {
+        let faults_in = |known: &BTreeMap<String, String>| {
+            Vec::from_iter(self.manifest.all_files().filter_map(|entry| known.get(&entry.name).cloned()))
+        };
+        if self.is_backup_checked || !faults_in(known).is_empty() {
+            return faults_in(known);
         }
 
-        let chosen =
-            timeline::segments_to_restore(&segments, &backups, Span { since, until: ts }).map_err(|shortfall| {
-                match shortfall {
-                    CoverageError::End(end) => refusal(format!("no change log follows {}", text(end))),
-                    CoverageError::Gap(gap) => refusal(format!(
-                        "the change log has a gap from {} to {}; {} is missing",
-                        text(gap.since),
-                        text(gap.until),
-                        format::segment_path(gap)
-                    )),
-                }
-            })?;
-        Ok(RestorePlan { manifest, ts, clock_history, segments: chosen })
+        let progress = progress::bar("verifying the backup", self.manifest.all_files().count(), "files");
+        let read = async |entry: &FileEntry| (entry.name.clone(), read_rows(storage, entry).await.err());
+        let mut reads = stream::iter(self.manifest.all_files()).map(read).buffered(FILES_AT_ONCE);
+        while let Some((name, fault)) = reads.next().await {
+            known.extend(fault.map(|fault| (name, format!("{fault:#}"))));
+            progress.inc(1);
+        }
+        faults_in(known)
+    }
+
+    /// Fails with all `faults`, if there are any.
+    fn check(&self, faults: Vec<String>) -> anyhow::Result<()> {
+        let time = time_text(self.ts, &self.clock_history);
+        ensure!(
+            faults.is_empty(),
+            "{time} cannot be restored from backup {}:\n{}",
+            self.manifest.id,
+            faults.join("\n")
+        );
+        Ok(())
     }
 
     /// Reads and checks every file. The error names all bad ones.
@@ -129,7 +218,7 @@ impl RestorePlan {
         let Manifest { id, cluster, next_id, cluster_version, .. } = self.manifest;
         let mut requirements = ClusterRequirements { next_id, cluster_version };
 
-        let mut faults = Vec::new();
+        let mut faults = self.backup_faults(storage, &mut BTreeMap::new()).await;
         let mut log_files = Vec::new();
         let mut segments =
             stream::iter(&self.segments).map(|span| storage.read_segment(*span)).buffered(MANIFESTS_AT_ONCE);
@@ -141,35 +230,22 @@ impl RestorePlan {
                     requirements.cluster_version = requirements.cluster_version.max(segment.cluster_version);
                     log_files.extend(segment.files);
                 }
-                Err(fault) => faults.push(fault),
+                Err(fault) => faults.push(format!("{fault:#}")),
             }
         }
 
-        let progress = progress::bar("verifying", self.manifest.all_files().count() + log_files.len(), "files");
-        let mut runs =
-            stream::iter(self.manifest.all_files()).map(|entry| read_rows(storage, entry)).buffered(FILES_AT_ONCE);
-        while let Some(run) = runs.next().await {
-            faults.extend(run.err());
-            progress.inc(1);
-        }
-
+        let progress = progress::bar("verifying the change log", log_files.len(), "files");
         let mut pages = stream::iter(&log_files).map(|entry| read_changes(storage, entry)).buffered(FILES_AT_ONCE);
         while let Some(page) = pages.next().await {
             let is_wanted = |change: &LoggedChange| id < change.commit_ts && change.commit_ts <= self.ts.0;
             match page {
                 Ok(page) if faults.is_empty() => page.into_iter().filter(is_wanted).try_for_each(&mut sink)?,
-                other => faults.extend(other.err()),
+                other => faults.extend(other.err().map(|fault| format!("{fault:#}"))),
             }
             progress.inc(1);
         }
 
-        let faults = Vec::from_iter(faults.iter().map(|fault| format!("{fault:#}")));
-        ensure!(
-            faults.is_empty(),
-            "{} cannot be restored from backup {id}:\n{}",
-            time_text(self.ts, &self.clock_history),
-            faults.join("\n")
-        );
+        self.check(faults)?;
         Ok(requirements)
     }
 }

@@ -1,64 +1,99 @@
 //! Deletes the scheduled backups and the change log that are older than a schedule's retention.
 //!
 //! Only files from before the oldest kept backup are deleted, and no name is ever used again. A backup in progress
-//! reuses only files of the newest finished one, which is always kept. So a node that has lost the schedule without
-//! noticing deletes nothing that another node needs.
+//! reuses only files of a finished one, and checks at its end that this is still there. So a node that has lost the
+//! schedule without noticing deletes nothing that another node needs.
 //!
-//! The log also stays for each standby that has not applied it, as long as its log applier renews its marker.
+//! Whatever is still listed keeps its files: a backup of `flaredb backup`, one whose manifest cannot be read, and what the
+//! bucket refuses to delete. The log also stays for each standby that has not applied it, as long as its log applier
+//! renews its marker.
 
 use std::collections::BTreeSet;
 
 use proto::Timestamp;
 
-use super::{
-    Storage, format,
-    timeline::{self, Span},
-};
+use super::{Storage, format, timeline};
 
-/// Deletes what is not needed to restore the times from `horizon` on. Backups of `flaredb backup` stay. Deletes nothing
-/// if a manifest cannot be read. May be repeated after a failure.
-///
-/// The markers of standbys that were last renewed before `marker_horizon` no longer keep the log, and are deleted.
-pub(crate) async fn prune(storage: &Storage, horizon: Timestamp, marker_horizon: Timestamp) -> anyhow::Result<()> {
-    let ids = storage.ids().await?;
-    let mut scheduled = Vec::new();
-    for id in &ids {
-        if storage.manifest(*id).await?.scheduled {
-            scheduled.push(Timestamp(*id));
+/// What a schedule no longer needs.
+pub(crate) struct Expiry {
+    /// The backup that restores the oldest time of the retention.
+    pub oldest_kept: Timestamp,
+    expired_backups: Vec<Timestamp>,
+}
+
+impl Expiry {
+    /// Finds the backups that no time from `horizon` on needs. The `damaged` ones restore nothing.
+    pub async fn find(storage: &Storage, horizon: Timestamp, damaged: &[u64]) -> anyhow::Result<Option<Expiry>> {
+        let mut scheduled = Vec::new();
+        for id in storage.ids().await? {
+            if storage.manifest(id).await.is_ok_and(|manifest| manifest.scheduled) {
+                scheduled.push(Timestamp(id));
+            }
         }
+
+        let intact = Vec::from_iter(scheduled.iter().copied().filter(|id| !damaged.contains(&id.0)));
+        let Some(oldest_kept) = timeline::oldest_needed_backup(&intact, horizon) else { return Ok(None) };
+        scheduled.retain(|id| *id < oldest_kept);
+        Ok(Some(Expiry { oldest_kept, expired_backups: scheduled }))
     }
 
-    let Some(oldest) = timeline::oldest_needed_backup(&scheduled, horizon) else { return Ok(()) };
-    let (expired, retained): (Vec<u64>, Vec<u64>) =
-        ids.into_iter().partition(|id| *id < oldest.0 && scheduled.binary_search(&Timestamp(*id)).is_ok());
-
-    let mut used_paths = BTreeSet::new();
-    for id in retained {
-        used_paths.extend(storage.manifest(id).await?.all_files().map(|file| file.name.clone()));
+    /// Deletes all that it can, and fails if something stays. May be repeated.
+    ///
+    /// The markers of standbys that were last renewed before `marker_horizon` no longer keep the log, and are deleted.
+    pub async fn prune(self, storage: &Storage, marker_horizon: Timestamp) -> anyhow::Result<()> {
+        let location = storage.location();
+        let outcomes = [
+            self.prune_backups(storage).await,
+            self.prune_log(storage, marker_horizon).await,
+            location.delete(location.paths(format::PROBES).await?).await,
+        ];
+        outcomes.into_iter().collect()
     }
 
-    let mut log_horizon = oldest;
-    for (path, marker) in storage.standby_markers().await? {
-        if marker.renewed_at < marker_horizon.0 {
-            storage.delete(vec![path]).await?;
-        } else {
-            log_horizon = log_horizon.min(Timestamp(marker.position));
+    async fn prune_backups(&self, storage: &Storage) -> anyhow::Result<()> {
+        let location = storage.location();
+        let manifests = self.expired_backups.iter().map(|id| format::manifest_path(id.0));
+        let manifests_deleted = location.delete(manifests.collect()).await;
+
+        // A manifest that cannot be read may name any file up to its own time.
+        let mut used_paths = BTreeSet::new();
+        let mut unknown_until = Timestamp::ZERO;
+        for id in storage.ids().await? {
+            match storage.manifest(id).await {
+                Ok(manifest) => used_paths.extend(manifest.all_files().map(|file| file.name.clone())),
+                Err(_) => unknown_until = Timestamp(id),
+            }
         }
+
+        let mut paths = location.paths(format::FILES).await?;
+        let is_old = |origin: Timestamp| unknown_until < origin && origin < self.oldest_kept;
+        paths.retain(|path| format::file_timestamp(path).is_some_and(is_old) && !used_paths.contains(path));
+        location.delete(paths).await.and(manifests_deleted)
     }
 
-    // Manifests go before their files, so that whatever is listed can be restored.
-    let (old_log, kept_log): (Vec<Span>, Vec<Span>) =
-        storage.list_segments().await?.into_iter().partition(|segment| segment.until < log_horizon);
-    storage.delete(expired.into_iter().map(format::manifest_path).collect()).await?;
-    storage.delete(old_log.into_iter().map(format::segment_path).collect()).await?;
+    async fn prune_log(&self, storage: &Storage, marker_horizon: Timestamp) -> anyhow::Result<()> {
+        let location = storage.location();
+        let mut log_horizon = self.oldest_kept;
+        let mut expired_paths = Vec::new();
+        for mut paths in storage.standby_marker_paths().await?.into_values() {
+            let Some(newest) = paths.last() else { continue };
+            let marker = storage.standby_marker(newest).await?;
+            if marker.renewed_at >= marker_horizon.0 {
+                log_horizon = log_horizon.min(Timestamp(marker.position));
+                paths.pop();
+            }
+            expired_paths.extend(paths);
+        }
 
-    let log_start = kept_log.first().map_or(Timestamp::ZERO, |segment| segment.since.min(oldest));
-    for (folder, start) in [(format::FILES, oldest), (format::CHANGES, log_start)] {
-        let mut paths = storage.list_paths(folder).await?;
-        paths.retain(|path| {
-            format::file_timestamp(path).is_some_and(|origin| origin < start) && !used_paths.contains(path)
-        });
-        storage.delete(paths).await?;
+        // Manifests go before their files, so that whatever is listed can be restored.
+        let old_segments = storage.list_segments().await?.into_iter().filter(|segment| segment.until < log_horizon);
+        expired_paths.extend(old_segments.map(format::segment_path));
+        let manifests_deleted = location.delete(expired_paths).await;
+
+        let first_segment = storage.list_segments().await?.first().copied();
+        let log_start = first_segment.map_or(Timestamp::ZERO, |segment| segment.since.min(self.oldest_kept));
+        let mut paths = location.paths(format::CHANGES).await?;
+        paths.retain(|path| format::file_timestamp(path).is_some_and(|origin| origin < log_start));
+        location.delete(paths).await.and(manifests_deleted)
     }
-    Ok(())
 }

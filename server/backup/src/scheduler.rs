@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   claim ─► open the location ─┬─► change log: a step twice a second, a segment in each log interval
-//!     ▲                         └─► backups: one in each interval and after a gap, then the retention
+//!     ▲                         └─► upkeep: the backups, their retention and their proof
 //!     └──── the term ends: the schedule has changed, the location fails on this node, or the log has a gap
 //! ```
 //!
@@ -24,7 +24,7 @@ use catalog::error::{SqlError, SqlState};
 use futures::future::BoxFuture;
 use gateway::Gateway;
 use kv::{
-    Backoff, Clock,
+    Clock,
     supervisor::{Supervisor, contain_panic, restart_after_panics},
 };
 use platform::{
@@ -37,24 +37,17 @@ use proto::{
 };
 use tokio::sync::watch;
 
-use super::{
-    Nodes, Storage, Trigger,
-    log_writer::LogWriter,
-    retention, take,
-    timeline::{self, Span},
-};
+use super::{Nodes, Storage, location, log_writer::LogWriter, upkeep::Upkeep};
 use crate::cluster::{BackupTerm, ScheduleClaim};
 
 /// The name of the standing task.
 const TASK_NAME: &str = "backup schedule";
-/// The interval at which a node checks who has the schedule, and whether a backup is due.
+/// The interval at which a node checks who has the schedule.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between steps of the change feed. The stores answer from memory only while the steps are short.
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node waits after it has given the schedule up, so that another node gets it.
 const RESIGN_PAUSE: Duration = Duration::from_secs(3);
-/// The pauses after failed backups.
-const BACKUP_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
 
 /// A node's part in scheduled backups.
 pub struct Scheduler {
@@ -95,9 +88,8 @@ pub fn prepare_location<'a>(
 ) -> BoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
         // The location is stored in the cluster and shown in the console.
-        let has_secrets = |url: url::Url| url.password().is_some() || url.query().is_some();
         ensure!(
-            !url::Url::parse(&schedule.location).is_ok_and(has_secrets),
+            !location::has_secrets(&schedule.location),
             "the URL of a schedule may have no password and no query: give the nodes their credentials in the environment"
         );
         open_location(schedule, key_command, true).await?.reserve_for(cluster).await
@@ -195,9 +187,10 @@ impl Scheduler {
         };
 
         let log = LogWriter::open(gateway, term, &storage, cluster, since).await?;
+        let upkeep = Upkeep { term, storage: &storage, address: &self.address };
         tokio::select! {
             error = self.write_log(term, &storage, log) => Err(error),
-            never = self.take_backups(term, &storage, &channels) => match never {},
+            never = upkeep.run(async || self.discover_nodes(&channels).await) => match never {},
         }
     }
 
@@ -233,57 +226,6 @@ impl Scheduler {
             SystemClock.sleep(interval).await;
         }
     }
-
-    async fn take_backups(&self, term: &BackupTerm, storage: &Storage, channels: &Channels) -> Infallible {
-        let mut backoff = BACKUP_BACKOFF;
-        loop {
-            match self.take_next_backup(term, storage, channels).await {
-                Ok(()) => backoff.reset(),
-                Err(error) => {
-                    let message = self.format_error(&error);
-                    tracing::warn!(error = message, "a scheduled backup has failed");
-                    let _ = term.update(|state| state.backup_error.clone_from(&message)).await;
-                    SystemClock.sleep(backoff.next_pause()).await;
-                }
-            }
-        }
-    }
-
-    /// Waits until a backup is due and takes it. Before that, applies the retention and records what is restorable.
-    async fn take_next_backup(&self, term: &BackupTerm, storage: &Storage, channels: &Channels) -> anyhow::Result<()> {
-        let schedule = term.schedule();
-        let (_, now) = term.state().await?;
-        let ago = |ms: u64| Timestamp::new(now.physical_ms().saturating_sub(ms), 0);
-        let horizon = ago(schedule.retention_ms);
-        let marker_horizon = ago(schedule.retention_ms.max(schedule.catch_up_ms));
-
-        // A failed deletion is reported, but must not keep the cluster from taking backups.
-        let pruned = retention::prune(storage, horizon, marker_horizon).await.context("old backups cannot be deleted");
-        let error = pruned.err().map(|error| self.format_error(&error)).unwrap_or_default();
-        record_restore_window(term, storage).await?;
-
-        let is_due = async || {
-            let (state, now) = term.state().await?;
-            let due_ms = Timestamp(state.last_backup).physical_ms().saturating_add(schedule.backup_interval_ms);
-            anyhow::Ok(state.restorable_from == 0 || now.physical_ms() >= due_ms)
-        };
-        if !error.is_empty() || !is_due().await? {
-            term.update(|state| state.backup_error.clone_from(&error)).await?;
-        }
-
-        while !is_due().await? {
-            SystemClock.sleep(POLL_INTERVAL).await;
-        }
-
-        let (manifest, written) = take(&self.discover_nodes(channels).await?, storage, Trigger::Schedule).await?;
-        tracing::info!(backup = manifest.id, written, "a scheduled backup has finished");
-        term.update(|state| {
-            state.last_backup = manifest.id;
-            state.backup_error = String::new();
-        })
-        .await?;
-        Ok(())
-    }
 }
 
 /// Completes when another term has begun, or the schedule was changed.
@@ -296,18 +238,4 @@ async fn wait_until_superseded(term: &BackupTerm) {
 /// Returns whether `error` says that changes were deleted before the log had them.
 fn is_log_gap_error(error: &anyhow::Error) -> bool {
     error.downcast_ref::<SqlError>().is_some_and(|error| error.sqlstate == SqlState::SNAPSHOT_TOO_OLD)
-}
-
-/// Stores from which backup on the log is continuous. It is derived from the location's files, so a segment that
-/// somebody has deleted counts as a gap.
-async fn record_restore_window(term: &BackupTerm, storage: &Storage) -> anyhow::Result<()> {
-    let position = Timestamp(term.state().await?.0.logged_until);
-    let mut segments = storage.list_segments().await?;
-    segments.push(Span { since: position, until: position });
-    let mut log = timeline::merge_spans(segments);
-    log.retain(|span| span.since <= position);
-    let start = log.pop().map_or(position, |span| span.since);
-    let first_backup = storage.ids().await?.into_iter().find(|id| *id >= start.0).unwrap_or(0);
-    let gap_since = log.last().map_or(0, |span| span.until.0);
-    Ok(term.update(|state| (state.restorable_from, state.gap_since) = (first_backup, gap_since)).await?)
 }

@@ -1,4 +1,4 @@
-//! The *log applier*, the command that keeps a standby up to date from a backup location, and the standby's promotion.
+//! The *log applier*, the command that keeps a standby up to date from a backup location.
 //!
 //! ```text
 //!   read the standby's state ─► list the log ─► sort the next segments ─► send them as one step ─► mark the position
@@ -20,13 +20,12 @@ use futures::{
     stream,
 };
 use kv::{Clock, Instant, MonotonicClock};
-use platform::{channels::reason, clock::SystemClock};
+use platform::{channels::reason, clock::SystemClock, key_source::KeySource};
 use proto::{
     KeyRange, Timestamp,
     clock_history::ClockHistory,
     wire::{
-        ApplyLogRequest, Done, GetStandbyRequest, GetStandbyResponse, PromoteRequest, PromoteResponse,
-        SetStandbyErrorRequest, StandbyState,
+        ApplyLogRequest, Done, GetStandbyRequest, GetStandbyResponse, SetStandbyErrorRequest, StandbyState,
         apply_log_request::{Changes, Header, Part},
     },
 };
@@ -36,11 +35,11 @@ use tonic::{Code, Response, transport::Channel};
 use super::{
     Nodes, RestorePlan, RestorePoint, Storage,
     format::{self, FORMAT, SegmentManifest, StandbyMarker},
+    location::{self, UnreachableLocation},
     net_changes::{ChangeSorter, NetChanges},
     nodes::{UnavailableCluster, backup_client},
-    restore::restore_as,
+    restore::{check_target, restore_as},
     restore_point::{FILES_AT_ONCE, MANIFESTS_AT_ONCE, SORT_BYTES, read_changes},
-    storage::UnreachableLocation,
     timeline::{self, Span},
 };
 use crate::cluster::{catalog_ranges, data_ranges};
@@ -59,6 +58,17 @@ const STEP_BYTES: u64 = 64 << 20;
 const STEP_SEGMENTS: usize = 1024;
 /// A message of a step ends with the change at which it reaches this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
+
+/// What the operator allows although it is unsafe.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Allowances {
+    /// Rows may lie outside of their placement constraints. The standby remembers that.
+    pub misplaced: bool,
+    /// The rows of an encrypted source may be stored in plain text.
+    pub unencrypted: bool,
+    /// A promotion may give commits up.
+    pub loss: bool,
+}
 
 /// How long a log applier runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,8 +92,7 @@ pub struct LogApplier<'a> {
     nodes: &'a Nodes,
     storage: &'a Storage,
     warn: &'a dyn Fn(&str),
-    /// Whether this command lets rows lie outside of their constraints. The standby remembers that.
-    allows_misplaced: bool,
+    allowances: Allowances,
     /// The standby's state, as it was read last.
     state: StandbyState,
     /// The cluster version that the standby is known to have reached.
@@ -98,18 +107,12 @@ pub struct LogApplier<'a> {
 }
 
 /// Asks for the standby's state. Also returns the node that has answered.
-async fn get_standby(nodes: &Nodes) -> anyhow::Result<(Channel, GetStandbyResponse)> {
+pub(crate) async fn get_standby(nodes: &Nodes) -> anyhow::Result<(Channel, GetStandbyResponse)> {
     let call = nodes.call_with_retry(None, async |node| {
         let response = backup_client(node.clone()).get_standby(GetStandbyRequest {}).await;
         response.map(|response| Response::new((node, response.into_inner())))
     });
     call.await
-}
-
-/// Makes a standby writable at the position that it has reached, unless it is already. Fails if the cluster has never
-/// been a standby.
-pub async fn promote(nodes: &Nodes) -> anyhow::Result<PromoteResponse> {
-    nodes.call_with_retry(None, async |node| backup_client(node).promote(PromoteRequest {}).await).await
 }
 
 /// Returns the segments that continue the log at `position` without a gap. `segments` ascend. Fails if the log goes on
@@ -149,12 +152,12 @@ async fn send_step(
 
 impl<'a> LogApplier<'a> {
     /// Creates a log applier that passes the problems that do not stop it to `warn`.
-    pub fn new(nodes: &'a Nodes, storage: &'a Storage, allows_misplaced: bool, warn: &'a dyn Fn(&str)) -> Self {
+    pub fn new(nodes: &'a Nodes, storage: &'a Storage, allowances: Allowances, warn: &'a dyn Fn(&str)) -> Self {
         LogApplier {
             nodes,
             storage,
             warn,
-            allows_misplaced,
+            allowances,
             state: StandbyState::default(),
             cluster_version: 0,
             list_from: Timestamp::ZERO,
@@ -181,37 +184,42 @@ impl<'a> LogApplier<'a> {
         Ok(self.state)
     }
 
-    /// Applies the rest of the log to a standby, and promotes it. Fails like [`promote`] and [`Self::follow`], and if
-    /// the location cannot be read. The cluster then stays a standby.
-    pub async fn catch_up_and_promote(mut self) -> anyhow::Result<PromoteResponse> {
-        if let Some(state) = get_standby(self.nodes).await?.1.state.filter(|state| !state.is_promoted) {
-            self.check_source(&state).await?;
-            let advice = "to give the rest of the log up, promote without --from";
-            self.run(Goal::EndOfLog).await.map_err(|error| anyhow!("{error:#}\n{advice}"))?;
-        }
+    /// Applies the rest of the log to a standby. Fails like [`Self::follow`], and if the location cannot be read.
+    pub(crate) async fn catch_up(&mut self) -> anyhow::Result<()> {
+        self.run(Goal::EndOfLog).await
+    }
 
-        let response = promote(self.nodes).await?;
-        self.remove_marker().await;
-        Ok(response)
+    /// Returns a state that tells a promotion where the rest of the log is.
+    fn state_with_location(&self) -> StandbyState {
+        let absolute = |place: &str| location::absolute_place(place).ok().filter(|place| !location::has_secrets(place));
+        let key_file = match self.storage.key_source() {
+            Some(KeySource::File(path)) => path.to_str().and_then(absolute),
+            _ => None,
+        };
+        StandbyState {
+            location: absolute(&self.storage.to_string()).unwrap_or_default(),
+            key_file: key_file.unwrap_or_default(),
+            ..StandbyState::default()
+        }
     }
 
     /// Restores the latest time, or `ts`, into a new cluster, which becomes a standby.
     async fn restore(&mut self, ts: Option<Timestamp>) -> anyhow::Result<()> {
-        let plan = RestorePlan::choose(self.storage, None, ts).await?;
+        let plan = RestorePlan::choose_intact(self.storage, ts, self.warn).await?;
         let point = RestorePoint::open(self.storage, &plan).await?;
-        self.check_cluster_version(point.cluster_version()).await?;
+        check_target(self.nodes, &point, self.allowances.unencrypted).await?;
 
         let state = StandbyState {
             source_cluster: plan.manifest.cluster,
             position: plan.ts.0,
             position_unix_ms: plan.clock_history.unix_ms(plan.ts),
             next_id: point.next_id(),
-            allows_misplaced: self.allows_misplaced,
-            ..StandbyState::default()
+            allows_misplaced: self.allowances.misplaced,
+            ..self.state_with_location()
         };
         self.state.position = state.position;
         self.renew_marker().await;
-        restore_as(self.nodes, &point, self.allows_misplaced, Some(state)).await?;
+        restore_as(self.nodes, &point, self.allowances.misplaced, Some(state)).await?;
 
         let is_standby = get_standby(self.nodes).await?.1.state.is_some();
         ensure!(is_standby, "the cluster was restored without --follow: use a new cluster");
@@ -219,10 +227,10 @@ impl<'a> LogApplier<'a> {
     }
 
     /// Fails unless the location has the backups of the standby's source.
-    async fn check_source(&self, state: &StandbyState) -> anyhow::Result<()> {
+    pub(crate) async fn check_source(&self, state: &StandbyState) -> anyhow::Result<()> {
         let storage = self.storage;
-        let id = storage.ids().await?.pop().with_context(|| format!("there is no backup in {storage}"))?;
-        let is_same = storage.manifest(id).await?.cluster == state.source_cluster;
+        let backup = storage.newest_manifest().await?.with_context(|| format!("there is no backup in {storage}"))?;
+        let is_same = backup.cluster == state.source_cluster;
         ensure!(is_same, "{storage} belongs to another cluster than the source of this standby");
         Ok(())
     }
@@ -255,7 +263,7 @@ impl<'a> LogApplier<'a> {
                     continue;
                 }
                 Ok(Progress::Promotion) => {
-                    self.remove_marker().await;
+                    self.remove_markers().await;
                     return Ok(());
                 }
                 Err(error) => error,
@@ -331,8 +339,8 @@ impl<'a> LogApplier<'a> {
             position: last.until,
             position_unix_ms: last.clock_history.unix_ms(Timestamp(last.until)),
             next_id: manifests.iter().map(|segment| segment.next_id).fold(self.state.next_id, u64::max),
-            allows_misplaced: self.allows_misplaced || self.state.allows_misplaced,
-            ..StandbyState::default()
+            allows_misplaced: self.allowances.misplaced || self.state.allows_misplaced,
+            ..self.state_with_location()
         };
 
         let changes = self.sort_changes(&manifests, Span { since: position, until: Timestamp(last.until) }).await?;
@@ -397,9 +405,10 @@ impl<'a> LogApplier<'a> {
         }
     }
 
-    async fn remove_marker(&self) {
+    pub(crate) async fn remove_markers(&self) {
         // A marker that stays expires.
-        let _ = self.storage.delete(vec![format::standby_marker_path(self.nodes.cluster_id)]).await;
+        let Ok(mut markers) = self.storage.standby_marker_paths().await else { return };
+        let _ = self.storage.location().delete(markers.remove(&self.nodes.cluster_id).unwrap_or_default()).await;
     }
 }
 

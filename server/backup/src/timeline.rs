@@ -36,6 +36,30 @@ pub(crate) fn merge_spans(mut segments: Vec<Span>) -> Vec<Span> {
     joined
 }
 
+/// The end of the change log that has no gap.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct UnbrokenLog {
+    /// The timestamp after which it has all changes.
+    pub start: Timestamp,
+    /// Its segments in ascending order, without those that lie within another. No restore reads those.
+    pub segments: Vec<Span>,
+    /// The timestamp at which the log before it ends, if there is one.
+    pub gap_since: Option<Timestamp>,
+}
+
+/// Returns the part of the ascending `segments` that leads to `position` without a gap.
+pub(crate) fn unbroken_log(mut segments: Vec<Span>, position: Timestamp) -> UnbrokenLog {
+    segments.retain(|span| span.since < position);
+    let mut log = merge_spans([&segments[..], &[Span { since: position, until: position }]].concat());
+    let start = log.pop().map_or(position, |span| span.since);
+
+    // Among those that begin together the longest comes first, so a segment lies within another unless it ends later.
+    segments.retain(|span| span.since >= start);
+    segments.sort_unstable_by_key(|span| (span.since, std::cmp::Reverse(span.until)));
+    segments.dedup_by(|later, earlier| later.until <= earlier.until);
+    UnbrokenLog { start, segments, gap_since: log.last().map(|span| span.until) }
+}
+
 /// Returns the latest time to which the backup at `backup` can be brought forward, if the log covers that backup.
 pub(crate) fn latest_restorable_ts(continuous: &[Span], backup: Timestamp) -> Option<Timestamp> {
     continuous.iter().find(|span| (span.since..=span.until).contains(&backup)).map(|span| span.until)
@@ -107,6 +131,17 @@ mod tests {
         assert_eq!(segments_to_restore(&[span(1, 4)], &backups, span(2, 6)), Err(CoverageError::Gap(span(4, 9))));
         assert_eq!(segments_to_restore(&[span(1, 4)], &backups, span(9, 11)), Err(CoverageError::End(Timestamp(9))));
         assert_eq!(segments_to_restore(&[], &backups, span(2, 6)), Err(CoverageError::End(Timestamp(2))));
+    }
+
+    #[test]
+    fn the_unbroken_log_has_each_segment_that_a_restore_may_choose() {
+        let log = vec![span(1, 3), span(4, 5), span(4, 7), span(5, 6), span(6, 9), span(7, 12), span(12, 14)];
+        let segments = vec![span(4, 7), span(6, 9), span(7, 12)];
+        let expected = UnbrokenLog { start: Timestamp(4), segments, gap_since: Some(Timestamp(3)) };
+        assert_eq!(unbroken_log(log.clone(), Timestamp(12)), expected);
+
+        let expected = UnbrokenLog { start: Timestamp(20), segments: Vec::new(), gap_since: Some(Timestamp(14)) };
+        assert_eq!(unbroken_log(log, Timestamp(20)), expected);
     }
 
     #[test]

@@ -8,11 +8,14 @@ use std::{
 use anyhow::{Context, anyhow, ensure};
 use backup::{
     Nodes, RestorePlan, RestorePoint, Storage, Trigger,
-    cluster::BackupStatus,
     format::{Manifest, rounded_up, time_text, unix_time_text},
-    standby::{self, LogApplier},
+    promotion::{self, LogSource},
+    standby::{Allowances, LogApplier},
 };
-use catalog::types::FormatSettings;
+use catalog::{
+    store::backup_schedule::{BackupStatus, verify_interval_ms},
+    types::FormatSettings,
+};
 use clap::{Args, Subcommand};
 use kv::Clock;
 use platform::{clock::SystemClock, key_source::KeySource, stubs::admin_client::AdminClient};
@@ -44,6 +47,9 @@ pub struct BackupOptions {
     /// Runs at full speed, instead of slowing down while SQL clients are busy.
     #[arg(long)]
     full_speed: bool,
+    /// Backs an encrypted cluster up without a key, in plain text.
+    #[arg(long, global = true)]
+    allow_unencrypted: bool,
     #[command(flatten)]
     key: KeyOptions,
     #[command(flatten)]
@@ -121,6 +127,10 @@ struct ScheduleOptions {
     /// How long the cluster keeps old row versions for the log while the place is unreachable.
     #[arg(long, value_name = "DURATION", default_value = "1day", value_parser = parse_interval)]
     catch_up: Duration,
+    /// The interval at which all files of the restorable times are read back. A time whose files are damaged or missing is
+    /// withdrawn then.
+    #[arg(long, value_name = "DURATION", default_value = "1day", value_parser = parse_verify_interval)]
+    verify_every: Duration,
     /// Encrypts the place with the key that each node's --backup-key-command prints.
     #[arg(long)]
     key_from_nodes: bool,
@@ -158,6 +168,9 @@ pub struct RestoreOptions {
     /// Goes on if the cluster lacks the stores that the placement constraints ask for. Those rows then lie on any store.
     #[arg(long)]
     allow_misplaced: bool,
+    /// Goes on if the backup is of an encrypted cluster, and this one stores its rows in plain text.
+    #[arg(long)]
+    allow_unencrypted: bool,
     #[command(flatten)]
     key: KeyOptions,
     #[command(flatten)]
@@ -170,12 +183,16 @@ pub struct RestoreOptions {
 /// Flags of `flaredb promote`.
 #[derive(Args, Debug)]
 pub struct PromoteOptions {
-    /// Applies the rest of the change log in this place first.
+    /// The place with the rest of the change log [default: the one that `restore --follow` was given]
     #[arg(long, value_name = "PLACE")]
     from: Option<String>,
     /// Applies the log even if the cluster lacks the stores that its placement constraints ask for.
-    #[arg(long, requires = "from")]
+    #[arg(long)]
     allow_misplaced: bool,
+    /// Promotes even if the source still runs, or the standby lacks commits or prepared transactions that the place has.
+    /// The rest of the log is then tried only with --from.
+    #[arg(long)]
+    allow_loss: bool,
     #[command(flatten)]
     key: KeyOptions,
     #[command(flatten)]
@@ -187,6 +204,10 @@ pub struct PromoteOptions {
 
 fn parse_interval(text: &str) -> anyhow::Result<Duration> {
     parse_duration(text, None, Duration::ZERO..=DURATION_MAX)
+}
+
+fn parse_verify_interval(text: &str) -> anyhow::Result<Duration> {
+    parse_duration(text, None, Duration::from_secs(1)..=DURATION_MAX)
 }
 
 fn parse_keep(text: &str) -> anyhow::Result<Duration> {
@@ -216,7 +237,7 @@ async fn resolve_time(time: PastTime, storage: &Storage) -> anyhow::Result<Times
         PastTime::Ago(ms) => SystemClock.wall_us().saturating_sub(ms.saturating_mul(1_000)),
     };
 
-    let history = storage.clock_history().await.context("only a timestamp can be restored without the newest files")?;
+    let history = storage.clock_history().await?;
     let ts = history.timestamp_at_micros(unix_us).map_err(|error| anyhow!("{error}\ngive one of them to --to-time"))?;
     ensure!(
         matches!(time, PastTime::UnixUs(_)) || ts.physical_ms() >= history.last_jump_ms(),
@@ -238,13 +259,14 @@ async fn check_own_clock(nodes: &Nodes) -> anyhow::Result<()> {
 }
 
 impl RestoreSourceOptions {
-    async fn open(&self, key: &KeyOptions) -> anyhow::Result<(RestorePlan, Storage)> {
+    /// Opens the location, and returns it with the time that was named.
+    async fn open(&self, key: &KeyOptions) -> anyhow::Result<(Storage, Option<Timestamp>)> {
         let storage = Storage::open(&self.from, false, key.source()?).await?;
         let ts = match self.to_time {
             Some(time) => Some(resolve_time(time, &storage).await?),
             None => None,
         };
-        Ok((RestorePlan::choose(&storage, self.id, ts).await?, storage))
+        Ok((storage, ts))
     }
 }
 
@@ -264,14 +286,27 @@ impl ScheduleOptions {
         let ms = |duration: Duration| u64::try_from(duration.as_millis());
 
         Ok(BackupSchedule {
-            location: if self.to.contains("://") { self.to.clone() } else { absolute(Path::new(&self.to))? },
+            location: backup::absolute_place(&self.to)?,
             key_file: key.key_file.as_deref().map(absolute).transpose()?.unwrap_or_default(),
             uses_key_command: self.key_from_nodes,
             backup_interval_ms: ms(self.every)?,
             retention_ms: ms(self.keep)?,
             log_interval_ms: ms(self.log_every)?,
             catch_up_ms: ms(self.catch_up)?,
+            verify_interval_ms: ms(self.verify_every)?,
         })
+    }
+}
+
+impl BackupOptions {
+    /// Fails if a backup of an encrypted cluster would be written in plain text unasked.
+    fn check_encryption(&self, nodes: &Nodes, has_key: bool) -> anyhow::Result<()> {
+        ensure!(
+            has_key || self.allow_unencrypted || !nodes.has_encrypted_store(),
+            "the cluster is encrypted, and its backups would be plain text: name a key with --key-file, or say \
+             --allow-unencrypted"
+        );
+        Ok(())
     }
 }
 
@@ -327,12 +362,17 @@ fn render_schedule(state: &BackupScheduleState, history: &ClockHistory, output: 
         ("keep", duration(schedule.retention_ms)),
         ("log_every", duration(schedule.log_interval_ms)),
         ("catch_up", duration(schedule.catch_up_ms)),
+        ("verify_every", duration(verify_interval_ms(&schedule))),
         ("store", json!((state.owner != 0).then_some(state.store))),
         ("last_backup", json!(status.last_backup.map(|ts| time_text(ts, history)))),
         ("restorable_from", from),
         ("restorable_to", to),
         ("last_gap_at", json!((state.gap_since != 0).then(|| time_text(Timestamp(state.gap_since), history)))),
+        ("verified_at", json!(status.proved_at.map(|ts| time_text(ts, history)))),
+        ("last_damage_at", json!(status.damage.as_ref().map(|(ts, _)| time_text(*ts, history)))),
+        ("last_damage", json!(status.damage.map(|(_, damage)| damage))),
         ("error", json!(status.error)),
+        ("warning", json!(status.warning)),
     ];
     render(fields, output)
 }
@@ -344,6 +384,7 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
     match &options.verb {
         None => {
             let nodes = discover_nodes(&options.remote).await?;
+            options.check_encryption(&nodes, key.source()?.is_some())?;
             let storage = Storage::open(options.to.as_deref().context("--to is missing")?, true, key.source()?).await?;
             let trigger = Trigger::Command { full_speed: options.full_speed };
             let (manifest, written) = backup::take(&nodes, &storage, trigger).await?;
@@ -351,17 +392,21 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
             Ok(render(COLUMNS.into_iter().zip(row).chain([("new_bytes", json!(written))]), output))
         }
         Some(BackupCommand::Verify(source)) => {
-            let (plan, storage) = source.open(key).await?;
+            let (storage, ts) = source.open(key).await?;
+            let plan = RestorePlan::choose(&storage, source.id, ts).await?;
             plan.verify(&storage).await?;
             Ok(render_restore_outcome(&plan, "verified", output))
         }
         Some(BackupCommand::List { from }) => {
             let storage = Storage::open(from, false, key.source()?).await?;
             let mut table = Table::new(&[&COLUMNS[..], &["restorable_from", "restorable_to"]].concat());
-            let history = storage.clock_history().await.unwrap_or_default();
+            let history = storage.clock_history().await?;
             for (id, until) in storage.windows().await? {
                 let window = window_bounds(until.map(|until| (Timestamp(id), until)), &history);
-                table.row([manifest_row(&storage.manifest(id).await?, &history), window.to_vec()].concat());
+                match storage.manifest(id).await {
+                    Ok(manifest) => table.row([manifest_row(&manifest, &history), window.to_vec()].concat()),
+                    Err(error) => warn(&format!("backup {id} cannot be read: {error:#}")),
+                }
             }
             Ok(table.render(output))
         }
@@ -373,7 +418,11 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
         Some(BackupCommand::Schedule(verb)) => {
             let nodes = discover_nodes(&options.remote).await?;
             match verb {
-                ScheduleCommand::Set(new) => nodes.set_schedule(Some(new.schedule(key)?)).await?,
+                ScheduleCommand::Set(new) => {
+                    let schedule = new.schedule(key)?;
+                    options.check_encryption(&nodes, new.key_from_nodes || key.key_file.is_some())?;
+                    nodes.set_schedule(Some(schedule)).await?;
+                }
                 ScheduleCommand::Show => {}
                 ScheduleCommand::Remove => {
                     nodes.set_schedule(None).await?;
@@ -408,16 +457,10 @@ fn render_promotion(state: &StandbyState, output: Output) -> String {
 
 /// Makes a standby writable.
 pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
-    ensure!(options.from.is_some() || options.key.source()?.is_none(), "a key is of use only with --from");
-
     let nodes = discover_nodes(&options.remote).await?;
-    let response = match &options.from {
-        Some(place) => {
-            let storage = Storage::open(place, false, options.key.source()?).await?;
-            LogApplier::new(&nodes, &storage, options.allow_misplaced, &warn).catch_up_and_promote().await?
-        }
-        None => standby::promote(&nodes).await?,
-    };
+    let source = LogSource { place: options.from, key: options.key.source()? };
+    let allowances = Allowances { misplaced: options.allow_misplaced, loss: options.allow_loss, unencrypted: false };
+    let response = promotion::promote(&nodes, source, allowances, &warn).await?;
 
     warn_of_left_out_databases(&response.left_out_databases);
     Ok(render_promotion(&response.state.unwrap_or_default(), options.output))
@@ -427,7 +470,9 @@ pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
 async fn follow(options: RestoreOptions) -> anyhow::Result<String> {
     let storage = Storage::open(&options.source.from, false, options.key.source()?).await?;
     let nodes = discover_nodes(&options.remote).await?;
-    let state = LogApplier::new(&nodes, &storage, options.allow_misplaced, &warn).follow().await?;
+    let allowances =
+        Allowances { misplaced: options.allow_misplaced, unencrypted: options.allow_unencrypted, loss: false };
+    let state = LogApplier::new(&nodes, &storage, allowances, &warn).follow().await?;
     Ok(render_promotion(&state, options.output))
 }
 
@@ -440,16 +485,14 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
         check_own_clock(&discover_nodes(&options.remote).await?).await?;
     }
 
-    let (plan, storage) = options.source.open(&options.key).await?;
+    let (storage, ts) = options.source.open(&options.key).await?;
     let nodes = discover_nodes(&options.remote).await?;
+    let plan = match options.source.id {
+        Some(id) => RestorePlan::choose(&storage, Some(id), ts).await?,
+        None => RestorePlan::choose_intact(&storage, ts, &warn).await?,
+    };
     let point = RestorePoint::open(&storage, &plan).await?;
-
-    let needed = point.cluster_version();
-    let active = nodes.cluster_version().await?;
-    ensure!(
-        needed <= active,
-        "the backup has cluster version {needed}, and the cluster only {active}: upgrade it first"
-    );
+    backup::restore::check_target(&nodes, &point, options.allow_unencrypted).await?;
 
     let outcome = match options.database.zip(options.new_name) {
         Some((database, new_name)) => {

@@ -6,14 +6,17 @@ import { card, fill, format, h, table } from "./dom.js";
 const POLL_MS = 2000;
 const NO_SCHEDULE = "No backups are scheduled. Schedule them with: flaredb backup schedule set --to LOCATION";
 
-const dateTime = (ms) => ms && new Date(ms).toLocaleString("en-GB");
+// As `--to-time` reads it.
+const dateTime = (ms) => ms && new Date(ms).toISOString();
+const verified = (seconds) => (seconds === null ? "never" : `${format.seconds(seconds)} ago`);
 
 const COLUMNS = [
-  ["Location", (backup) => [h("", backup.location), h(".error", backup.error)], "wrap"],
+  ["Location", (backup) => [h("", backup.location), h(".error", backup.error), h("", backup.warning)], "wrap"],
   ["Last backup", (backup) => dateTime(backup.last_backup_ms), "number"],
   ["Restorable from", (backup) => dateTime(backup.restorable_ms?.[0]), "number"],
   ["Restorable to", (backup) => dateTime(backup.restorable_ms?.[1]), "number"],
   ["Lag", (backup) => backup.lag_seconds !== null && format.seconds(backup.lag_seconds), "number"],
+  ["Verified", (backup) => verified(backup.verified_seconds_ago), "number"],
 ];
 
 const STANDBY_COLUMNS = [

@@ -47,8 +47,12 @@ pub struct BackupView {
     pub restorable_ms: Option<(u64, u64)>,
     /// The age of the last time that can be restored.
     pub lag_seconds: Option<f64>,
-    /// The error of the last attempt, if it has failed.
+    /// How long ago the last read of all files of those times began.
+    pub verified_seconds_ago: Option<f64>,
+    /// The error of the last attempt, if it has failed, or else the damage that was found within the last hour.
     pub error: Option<String>,
+    /// Why expired files stay.
+    pub warning: Option<String>,
 }
 
 /// How far a standby is.

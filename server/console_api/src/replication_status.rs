@@ -74,14 +74,18 @@ async fn standby(gateway: &Arc<Gateway>) -> SqlResult<Option<StandbyView>> {
 }
 
 async fn backup(gateway: &Arc<Gateway>) -> SqlResult<Option<BackupView>> {
-    let Some(status) = backup::cluster::backup_status(gateway).await? else { return Ok(None) };
+    let Some(status) = catalog::store::backup_schedule::status(gateway.client()).await? else { return Ok(None) };
     let (now, history) = gateway.config().pd.cluster_time().await?;
-    let lag_ms = status.restorable.map(|(_, last)| now.physical_ms().saturating_sub(last.physical_ms()));
+    let age =
+        |ts: proto::Timestamp| Duration::from_millis(now.physical_ms().saturating_sub(ts.physical_ms())).as_secs_f64();
+    let damage = status.recent_damage(now).map(|damage| format!("found within the last hour: {damage}"));
     Ok(Some(BackupView {
         last_backup_ms: status.last_backup.map(|ts| history.unix_ms(ts)),
         restorable_ms: status.restorable.map(|(first, last)| (history.unix_ms(first), history.unix_ms(last))),
-        lag_seconds: lag_ms.map(|ms| Duration::from_millis(ms).as_secs_f64()),
+        lag_seconds: status.restorable.map(|(_, last)| age(last)),
+        verified_seconds_ago: status.proved_at.map(age),
         location: status.location,
-        error: status.error,
+        error: status.error.or(damage),
+        warning: status.warning,
     }))
 }

@@ -56,6 +56,8 @@ pub enum View {
     Usage,
     /// `flaredb.tasks`: the standing tasks of all nodes.
     Tasks,
+    /// `flaredb.backups`: the times that the backup schedule can restore.
+    Backups,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -96,6 +98,7 @@ impl View {
         ("standby", View::Standby),
         ("usage", View::Usage),
         ("tasks", View::Tasks),
+        ("backups", View::Backups),
     ];
 
     /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
@@ -169,6 +172,7 @@ impl View {
             View::Standby => STANDBY,
             View::Usage => USAGE,
             View::Tasks => TASKS,
+            View::Backups => BACKUPS,
             View::NamespaceGrants => {
                 &[("namespace", Text), ("grantee", Text), ("may_select", Bool), ("may_update", Bool)]
             }
@@ -234,6 +238,19 @@ const STANDBY: &[ColumnSpec] = &[
     ("replayed_time", TimestampTz),
     ("lag_ms", Int8),
     ("error", Text),
+];
+
+/// The columns of `flaredb.backups`.
+const BACKUPS: &[ColumnSpec] = &[
+    ("place", Text),
+    ("last_backup", TimestampTz),
+    ("restorable_from", TimestampTz),
+    ("restorable_to", TimestampTz),
+    ("verified_at", TimestampTz),
+    ("last_damage", Text),
+    ("last_damage_at", TimestampTz),
+    ("error", Text),
+    ("warning", Text),
 ];
 
 /// The columns of `flaredb.regions`.

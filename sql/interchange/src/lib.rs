@@ -17,9 +17,11 @@ mod encode;
 mod export;
 mod folder;
 mod import;
+pub mod local_file;
 mod location;
 mod parquet_file;
 mod room;
+mod silence_limit;
 #[cfg(test)]
 mod tests;
 

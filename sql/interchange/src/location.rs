@@ -8,10 +8,19 @@ use std::{collections::BTreeMap, fmt::Display, fs, path::PathBuf, sync::Arc};
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::TryStreamExt;
 use object_store::{
-    ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, aws::AmazonS3Builder, azure::MicrosoftAzureBuilder,
-    gcp::GoogleCloudStorageBuilder, local::LocalFileSystem, path::Path,
+    ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload,
+    aws::{AmazonS3Builder, Checksum},
+    azure::MicrosoftAzureBuilder,
+    gcp::GoogleCloudStorageBuilder,
+    local::LocalFileSystem,
+    path::Path,
 };
 use url::Url;
+
+use crate::{
+    local_file::{self, FileAccess},
+    silence_limit::SilenceLimit,
+};
 
 /// The name of the file that lists the parts of a finished export.
 pub(crate) const MANIFEST: &str = "_flaredb_export.json";
@@ -23,9 +32,19 @@ pub(crate) const INCOMPLETE: &str = "INCOMPLETE-";
 pub fn open_bucket(place: &str) -> SqlResult<(Box<dyn ObjectStore>, Path)> {
     let url = parse_url(place)?;
     let bucket: Box<dyn ObjectStore> = match url.scheme() {
-        "s3" => Box::new(AmazonS3Builder::from_env().with_url(place).build().map_err(io_error)?),
-        "gs" => Box::new(GoogleCloudStorageBuilder::from_env().with_url(place).build().map_err(io_error)?),
-        "az" => Box::new(MicrosoftAzureBuilder::from_env().with_url(place).build().map_err(io_error)?),
+        "s3" => {
+            // A bucket with Object Lock refuses a put without a checksum.
+            let builder = AmazonS3Builder::from_env().with_checksum_algorithm(Checksum::SHA256);
+            Box::new(builder.with_url(place).with_http_connector(SilenceLimit).build().map_err(io_error)?)
+        }
+        "gs" => {
+            let builder = GoogleCloudStorageBuilder::from_env();
+            Box::new(builder.with_url(place).with_http_connector(SilenceLimit).build().map_err(io_error)?)
+        }
+        "az" => {
+            let builder = MicrosoftAzureBuilder::from_env();
+            Box::new(builder.with_url(place).with_http_connector(SilenceLimit).build().map_err(io_error)?)
+        }
         other => return Err(bad_url(format!("{other}:// is not known: buckets begin with s3://, gs:// or az://"))),
     };
     Ok((bucket, Path::from_url_path(url.path()).map_err(bad_url)?))
@@ -144,10 +163,11 @@ impl Location {
 
     /// Stores a file durably. It appears whole or not at all.
     pub async fn put(&self, name: &str, content: PutPayload) -> SqlResult<()> {
-        self.store.put(&self.file(name), content).await.map_err(io_error)?;
-        // `object_store` does not sync local files.
-        let Some(file) = self.directory.as_ref().map(|directory| directory.join(name)) else { return Ok(()) };
-        file.ancestors().take(2).try_for_each(|path| fs::File::open(path)?.sync_all()).map_err(io_error)
+        let Some(directory) = &self.directory else {
+            return self.store.put(&self.file(name), content).await.map(drop).map_err(io_error);
+        };
+        fs::create_dir_all(directory).map_err(io_error)?;
+        local_file::write(directory, name, content.as_ref(), FileAccess::Umask).map_err(io_error)
     }
 
     /// Returns whether this is a path on this node at which nothing exists.

@@ -45,8 +45,7 @@ pub use self::{
     live_keys::{LiveKeys, permanent_catalog},
     restore::{begin_restore, finish_restore, restore_run, split_for_restore},
     schedule::{
-        BackupStatus, BackupTerm, ScheduleClaim, backup_schedule, backup_status, check_backup_schedule,
-        claim_backup_schedule, set_backup_schedule,
+        BackupTerm, ScheduleClaim, backup_schedule, check_backup_schedule, claim_backup_schedule, set_backup_schedule,
     },
     standby::{apply_log_step, promote, set_standby_error, standby_state},
 };

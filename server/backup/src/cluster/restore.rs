@@ -28,7 +28,7 @@ use proto::{
     wire::StandbyState,
 };
 
-use super::{catalog_ranges, catalog_rows, data_ranges, live_keys::system_table, schedule};
+use super::{catalog_ranges, catalog_rows, data_ranges, live_keys::system_table};
 
 /// Maximum number of ids that PD allocates in one request.
 const IDS_AT_ONCE: u64 = 1 << 20;
@@ -133,7 +133,7 @@ pub fn begin_restore<'a>(
                 ));
             }
             // The change log would miss the rows that the restore loads.
-            RestoreStage::NotBegun if schedule::read_state(&txn).await?.is_some() => {
+            RestoreStage::NotBegun if store::backup_schedule::read_state(&txn).await?.is_some() => {
                 return Err(wrong_state_error(
                     "the cluster has a backup schedule: remove it, and set it again after the restore",
                 ));

@@ -1,8 +1,5 @@
-//! The backup schedule, and the election of the node that carries it out (`crate::scheduler`).
-//!
-//! ```text
-//!   system table 21     0 u32 → format version ‖ BackupScheduleState (backup.proto)
-//! ```
+//! The backup schedule, and the election of the node that carries it out (`crate::scheduler`). Its record is
+//! `catalog::store::backup_schedule`.
 //!
 //! A gateway claims the schedule if its owner has resigned or lost its catalog lease. Each claim starts a *term*, and
 //! only the newest term can change the record.
@@ -12,12 +9,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use catalog::{
     changes::CatalogChanges,
-    descriptor::record::{record_of, versioned},
+    descriptor::record::versioned,
     error::{SqlError, SqlResult, SqlState},
-    store::{self, BACKUP_SCHEDULE},
+    store::{
+        self,
+        backup_schedule::{key, read_state},
+    },
 };
 use futures::future::BoxFuture;
 use gateway::Gateway;
@@ -34,52 +33,16 @@ const LOG_INTERVALS_MS: std::ops::RangeInclusive<u64> = 100..=3_600_000;
 /// The maximum of `BackupSchedule.catch_up_ms`: 30 days, like that of `--gc-retention`.
 const CATCH_UP_MAX_MS: u64 = 30 * 24 * 3_600_000;
 
-/// How far the cluster's scheduled backups are.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackupStatus {
-    /// The directory or URL of the backups. It holds no credentials.
-    pub location: String,
-    /// The snapshot of the newest scheduled backup.
-    pub last_backup: Option<Timestamp>,
-    /// The newest span of time, with both ends, to any moment of which the cluster can be restored.
-    pub restorable: Option<(Timestamp, Timestamp)>,
-    /// Why the change log or the backups do not advance, or that the log has a gap which no backup follows yet.
-    pub error: Option<String>,
-}
-
-impl BackupStatus {
-    /// Summarizes the stored state of a schedule.
-    pub fn of(state: &BackupScheduleState) -> Self {
-        let optional_ts = |ts: u64| (ts != 0).then_some(Timestamp(ts));
-        let gap = (state.gap_since != 0 && state.restorable_from == 0)
-            .then_some("the change log has a gap; later times are restorable once the next backup has finished");
-        let errors = [state.log_error.as_str(), state.backup_error.as_str()];
-        BackupStatus {
-            location: state.schedule.as_ref().map(|schedule| schedule.location.clone()).unwrap_or_default(),
-            last_backup: optional_ts(state.last_backup),
-            restorable: optional_ts(state.restorable_from).map(|from| (from, from.max(Timestamp(state.logged_until)))),
-            error: errors.into_iter().find(|error| !error.is_empty()).or(gap).map(str::to_owned),
-        }
-    }
-}
-
-fn key() -> Bytes {
-    store::id_key(BACKUP_SCHEDULE, 0)
-}
-
 /// Returns the name of the service safe point of the schedule with this id.
 fn safe_point_service(id: u64) -> String {
     format!("backup-{id}")
 }
 
-/// Returns the state of the schedule as `txn` sees it, if there is a schedule.
-pub(super) async fn read_state(txn: &Txn) -> SqlResult<Option<BackupScheduleState>> {
-    txn.get(&key()).await?.map(|stored| record_of(&stored)).transpose()
-}
-
 fn check_intervals(schedule: &BackupSchedule) -> Result<(), &'static str> {
     if schedule.backup_interval_ms.min(schedule.retention_ms) < 1000 {
         Err("the interval between backups and their retention must be a second or more")
+    } else if (1..1000).contains(&schedule.verify_interval_ms) {
+        Err("the interval of the verification must be a second or more")
     } else if !LOG_INTERVALS_MS.contains(&schedule.log_interval_ms) {
         Err("the interval of the change log must be between 100 ms and an hour")
     } else if !(3 * schedule.log_interval_ms..=CATCH_UP_MAX_MS).contains(&schedule.catch_up_ms) {
@@ -92,11 +55,6 @@ fn check_intervals(schedule: &BackupSchedule) -> Result<(), &'static str> {
 /// Returns the backup schedule with its progress, or `None` if there is none.
 pub fn backup_schedule(gateway: &Gateway) -> BoxFuture<'_, SqlResult<Option<BackupScheduleState>>> {
     Box::pin(async move { read_state(&gateway.client().begin().await?).await })
-}
-
-/// Returns how far the scheduled backups are, or `None` without a schedule.
-pub async fn backup_status(gateway: &Gateway) -> SqlResult<Option<BackupStatus>> {
-    Ok(backup_schedule(gateway).await?.as_ref().map(BackupStatus::of))
 }
 
 /// Checks that `schedule` may be set. Fails with 22023 for an interval out of bounds, and with 55000 during a
@@ -290,20 +248,5 @@ impl BackupTerm {
             state.restorable_from = 0;
         })
         .await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_gap_is_an_error_until_a_backup_follows_it() {
-        let mut state = BackupScheduleState { gap_since: 5, logged_until: 9, last_backup: 3, ..Default::default() };
-        assert_eq!(BackupStatus::of(&state).restorable, None);
-        assert!(BackupStatus::of(&state).error.unwrap().contains("gap"));
-        state.restorable_from = 8;
-        assert_eq!(BackupStatus::of(&state).restorable, Some((Timestamp(8), Timestamp(9))));
-        assert_eq!(BackupStatus::of(&state).error, None);
     }
 }

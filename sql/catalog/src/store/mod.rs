@@ -37,6 +37,7 @@
 //! that it changes, but several may create indexes on one table. Such changes are merged; other conflicts fail with 40001.
 //! Ids are allocated in a separate transaction, and are not reused if the DDL rolls back.
 
+pub mod backup_schedule;
 pub mod branch_fills;
 pub mod configuration;
 pub mod decoding_notes;

@@ -87,6 +87,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::NamespaceGrants => add_namespace_grant_rows(&mut rows, catalog.roles()),
         View::Subscriptions => super::subscriptions::add_subscription_rows(&mut rows, client, catalog).await?,
         View::Standby => add_standby_row(&mut rows, client).await?,
+        View::Backups => add_backups_row(&mut rows, client).await?,
         View::Dropped => super::dropped::add_dropped_rows(&mut rows, client, catalog).await?,
         View::Usage => super::usage::add_usage_rows(&mut rows, client, catalog).await?,
         View::Tasks => super::tasks::add_task_rows(&mut rows, client, catalog).await?,
@@ -113,6 +114,30 @@ async fn add_standby_row(rows: &mut SystemTable, client: &kv::Client) -> Result<
         ("replayed_time", sessions::timestamp_datum(state.position_unix_ms.saturating_mul(1000))),
         ("lag_ms", int_datum(status.lag.as_millis() as u64)),
         ("error", if state.error.is_empty() { Datum::Null } else { Datum::text(state.error.clone()) }),
+    ]);
+    Ok(())
+}
+
+/// Adds the row of `flaredb.backups`, if the cluster has a backup schedule.
+async fn add_backups_row(rows: &mut SystemTable, client: &kv::Client) -> Result<(), SqlError> {
+    let Some(status) = catalog::store::backup_schedule::status(client).await? else { return Ok(()) };
+    let (_, history) = client.pd().cluster_time().await?;
+    let time = |ts: Option<proto::Timestamp>| {
+        ts.map_or(Datum::Null, |ts| sessions::timestamp_datum(history.unix_ms(ts).saturating_mul(1000)))
+    };
+    let text = |text: Option<String>| text.map_or(Datum::Null, Datum::text);
+
+    let (damaged_at, damage) = status.damage.unzip();
+    rows.push(&[
+        ("place", Datum::text(status.location)),
+        ("last_backup", time(status.last_backup)),
+        ("restorable_from", time(status.restorable.map(|(from, _)| from))),
+        ("restorable_to", time(status.restorable.map(|(_, to)| to))),
+        ("verified_at", time(status.proved_at)),
+        ("last_damage", text(damage)),
+        ("last_damage_at", time(damaged_at)),
+        ("error", text(status.error)),
+        ("warning", text(status.warning)),
     ]);
     Ok(())
 }

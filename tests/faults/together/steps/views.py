@@ -33,6 +33,12 @@ def read_views(turn):
         until(query, lambda: turn.sql.value(query), PATIENCE_SECONDS + BACKUP_HOLD_SECONDS)
 
 
+@step("view backups")
+def read_backups(turn):
+    proved = "SELECT restorable_from <= restorable_to AND verified_at IS NOT NULL FROM flaredb.backups"
+    until("flaredb.backups shows proved times", lambda: turn.sql.value(proved))
+
+
 @step("view tasks")
 def read_tasks(turn):
     running = "SELECT count(*) = 3 FROM flaredb.tasks WHERE name = 'heartbeats' AND state = 'running'"
