@@ -36,7 +36,7 @@ const TRANSIENT_PAUSE: Duration = Duration::from_millis(500);
 /// The pause before a new worker starts after a conflict: PostgreSQL's `wal_retrieve_retry_interval`.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// The settings of a worker's session, whatever the defaults of its role and database are.
-const SETTINGS: [(&str, &str); 12] = [
+const SETTINGS: [(&str, &str); 14] = [
     ("role", "none"),
     ("session_replication_role", "replica"),
     ("search_path", ""),
@@ -44,6 +44,8 @@ const SETTINGS: [(&str, &str); 12] = [
     ("extra_float_digits", "3"),
     ("datestyle", "ISO"),
     ("intervalstyle", "postgres"),
+    ("array_nulls", "on"),
+    ("xmloption", "content"),
     ("default_transaction_isolation", "read committed"),
     ("default_transaction_read_only", "off"),
     ("statement_timeout", "0"),
