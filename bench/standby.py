@@ -94,7 +94,8 @@ def main():
             standby.restart(0, 1, 2)
             standby.wait_for_all_nodes()
             started = time.monotonic()
-            call(standby, "promote", "--from", place)
+            # Otherwise the command would first watch whether the source still writes.
+            call(standby, "promote", "--allow-loss", "--from", place)
             # The stores finish a large commit in the background, and a read waits for that.
             row(standby, "SELECT count(*) FROM pgbench_history")
             elapsed = time.monotonic() - started

@@ -70,11 +70,12 @@ def arguments():
     return parser.parse_args()
 
 
-def connect(cluster, node):
+def connect(cluster, node, database="postgres"):
     return psycopg.connect(
         host="127.0.0.1",
         port=cluster.sql[node],
         user="postgres",
+        dbname=database,
         autocommit=True,
         prepare_threshold=None,
         connect_timeout=2,

@@ -114,7 +114,7 @@ def run_round(folder, number, checks, rng):
             wait_for("the first restore", READY_SECONDS, lambda: is_standby(standby))
             run, totals = lose_source(source, standby, rng)
             # Every other promotion gives up what the applier has not applied, and may meet a running step.
-            promotion = call(standby.command(0, "promote", *(["--from", place] if number % 2 else [])))
+            promotion = call(standby.command(0, "promote", *([] if number % 2 else ["--allow-loss"])))
             status = applier.wait(READY_SECONDS)
         finally:
             applier.kill()

@@ -26,6 +26,7 @@ FAULTS = (
     ("damage --runs 5 --seed {seed}", 80),
     ("large-writes --seconds 45 --restores 1 --seed {seed}", 150),
     ("outbox --runs 2", 60),
+    ("backups --rounds 20 --seed {seed}", 120),
     ("point-in-time --seconds 40 --restores 3 --seed {seed}", 110),
     ("reports --seconds 60 --seed {seed}", 130),
     ("standby --rounds 2 --seed {seed}", 70),

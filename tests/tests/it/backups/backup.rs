@@ -3,6 +3,7 @@
 use std::{
     cell::Cell,
     fs,
+    os::unix::fs::PermissionsExt,
     path::Path,
     process::{Child, Command, Stdio},
 };
@@ -82,7 +83,9 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
 
     // Corrupt a file with table rows. Pick the smallest file, because the catalog's file is the largest in this backup.
     let of_rows = files(&place).into_iter().min_by_key(|file| fs::metadata(file).unwrap().len()).unwrap();
-    fs::write(&of_rows, vec![0; fs::read(&of_rows).unwrap().len()]).unwrap();
+    let intact = fs::read(&of_rows).unwrap();
+    assert_eq!(fs::metadata(&of_rows).unwrap().permissions().mode() & 0o777, 0o600);
+    fs::write(&of_rows, vec![0; intact.len()]).unwrap();
     assert!(verify().unwrap_err().to_string().contains("checksum is wrong"));
     assert!(restore(to).unwrap_err().to_string().contains("checksum is wrong"));
     assert!(!to.log().contains("a restore begins"), "files are checked before anything changes");
@@ -97,7 +100,9 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     );
     assert_eq!(refusal(&new, "CREATE ROLE early").await, "55000");
 
-    assert_ne!(back_up()["new_bytes"], 0, "the next backup replaces the damaged file");
+    assert_ne!(back_up()["new_bytes"], 0, "the next backup shares no damaged file");
+    assert!(restore(to).is_err(), "and replaces none");
+    fs::write(&of_rows, intact).unwrap();
     rows(&old, "DELETE FROM people").await;
     back_up();
     verify().unwrap();

@@ -208,3 +208,41 @@ async fn an_outage_is_caught_up_or_shown_as_a_gap_and_old_backups_expire() {
     output(node.command("backup").args(["schedule", "remove"])).unwrap();
     assert!(output(node.command("backup").args(["schedule", "show"])).is_err());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_proved_times_are_offered_and_the_schedule_mends_itself() {
+    let cluster = Cluster::start_ready(1).await;
+    let node = &cluster.nodes()[0];
+    let place = cluster.dir().join("backups");
+    let client = node.connect().await.unwrap();
+    rows(&client, "CREATE TABLE t AS SELECT 1 AS v").await;
+    set_schedule(node, &place, &["--verify-every", "1s"]);
+    next_restorable_time(node).await;
+
+    // A full volume has left zeros in the reservation.
+    fs::write(place.join("schedule.json"), [0; 100]).unwrap();
+    set_schedule(node, &place, &["--verify-every", "1s"]);
+    rows(&client, "INSERT INTO t VALUES (2)").await;
+    let backup = json(node.command("backup").arg("--to").arg(&place)).unwrap();
+    let time = next_restorable_time(node).await;
+
+    // The log reaches back to an intact backup, so no time is lost.
+    let manifest = format!("manifests/{:0>20}.json", backup["id"].as_str().unwrap());
+    fs::write(place.join(&manifest), "{").unwrap();
+    let names_manifest = |status: &Value| status["last_damage"].as_str().is_some_and(|text| text.contains(&manifest));
+    let status = status_when(node, "the damage is found", names_manifest).await;
+    assert!(status["restorable_from"].as_str().unwrap() < time.as_str());
+    let restore = ["--database", "postgres", "--as", "copy", "--to-time", &time, "--from"];
+    output(node.command("restore").args(restore).arg(&place)).unwrap();
+    assert_eq!(rows(&connect(&(node.connection() + " dbname=copy")).await.unwrap(), "SELECT sum(v) FROM t").await, "3");
+
+    for path in files(&place, "files") {
+        fs::remove_file(place.join(path)).unwrap();
+    }
+    let is_new = |status: &Value| status["restorable_from"].as_str().is_some_and(|from| from > time.as_str());
+    status_when(node, "the times are withdrawn, and a new backup follows", is_new).await;
+    verify(&place, &next_restorable_time(node).await).unwrap();
+
+    let view = format!("SELECT restorable_from > '{time}', verified_at > '{time}', last_damage LIKE '%is missing%'");
+    assert_eq!(rows(&client, &format!("{view} FROM flaredb.backups")).await, "t|t|t");
+}

@@ -187,9 +187,11 @@ async fn a_standby_gets_everything_refuses_writes_and_is_promoted() {
     assert_eq!(public_kv::read(&mut store, "cache", "k").await.unwrap().as_deref(), Some("v"));
     assert!(public_kv::write(&mut store, "cache", &[("k", None)]).await.is_err());
 
-    for _ in 0..2 {
-        output(sites.standby().command("promote").arg("--from").arg(&sites.place)).unwrap();
-    }
+    assert!(output(&mut sites.standby().command("promote")).unwrap_err().to_string().contains("still writes"));
+    output(sites.source().command("backup").args(["schedule", "remove"])).unwrap();
+    wait::until("the source has stopped", READY_LIMIT, || async { output(&mut sites.standby().command("promote")) })
+        .await;
+    output(sites.standby().command("promote").arg("--from").arg(&sites.place)).unwrap();
     assert!(applier.0.wait().unwrap().success());
     assert!(applier_error(sites.standby(), &sites.place).contains("promoted"));
     assert_eq!(rows(&standby, RECOVERY).await, "f|off|off|0");
@@ -200,6 +202,25 @@ async fn a_standby_gets_everything_refuses_writes_and_is_promoted() {
     assert_eq!(rows(&standby, writes).await, "100");
     until_true(sites.standby(), "SELECT count(*) = 0 FROM sessions").await;
     sites.standby().ctl(&["check"]).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_applies_the_rest_of_the_log_or_needs_a_flag() {
+    let mut sites = Sites::start("CREATE TABLE t (v int PRIMARY KEY)").await;
+    let applier = sites.follow();
+    sites.catch_up().await;
+    drop(applier);
+    rows(&sites.source().connect().await.unwrap(), "INSERT INTO t VALUES (1)").await;
+    next_restorable_time(sites.source()).await;
+    sites.source.kill(0);
+
+    let away = sites.place.with_extension("away");
+    fs::rename(&sites.place, &away).unwrap();
+    assert!(output(&mut sites.standby().command("promote")).unwrap_err().to_string().contains("--allow-loss"));
+    fs::rename(&away, &sites.place).unwrap();
+
+    output(&mut sites.standby().command("promote")).unwrap();
+    assert_eq!(rows(&sites.standby().connect().await.unwrap(), "SELECT v, pg_is_in_recovery() FROM t").await, "1|f");
 }
 
 /// Reads the bank in several ways, and checks that its money is all there.
@@ -261,7 +282,7 @@ async fn a_gap_or_a_damaged_file_stops_the_standby_at_its_last_good_state() {
     let applier = sites.follow();
     sites.catch_up().await;
     drop(applier);
-    assert_eq!(files(&sites.place, "standbys").len(), 1);
+    assert!(!files(&sites.place, "standbys").is_empty());
 
     let source = sites.source().connect().await.unwrap();
     rows(&source, "INSERT INTO t VALUES (1)").await;

@@ -126,6 +126,31 @@ async fn a_node_without_a_key_joins_an_encrypted_cluster_only_on_purpose() {
 }
 
 #[tokio::test]
+async fn the_copies_of_an_encrypted_cluster_are_plain_only_on_request() {
+    let folder = tempfile::tempdir().unwrap();
+    let key_file = folder.path().join("key");
+    let place = folder.path().join("backups");
+    write_keys(&key_file, "1");
+    let source = Cluster::launch_with(1, &["--encryption-key-file", key_file.to_str().unwrap()], false);
+    let target = Cluster::start_ready(1).await;
+    source.wait_ready().await;
+
+    let backup = |arguments: &[&str]| output(source.nodes()[0].command("backup").args(arguments).arg(&place));
+    let restore = |arguments: &[&str]| output(target.nodes()[0].command("restore").args(arguments).arg(&place));
+    let assert_needs_flag = |outcome: anyhow::Result<String>| {
+        assert!(outcome.unwrap_err().to_string().contains("--allow-unencrypted"));
+    };
+    assert_needs_flag(backup(&["--to"]));
+    assert_needs_flag(backup(&["schedule", "set", "--to"]));
+    assert!(!place.exists());
+
+    backup(&["--allow-unencrypted", "--to"]).unwrap();
+    assert_needs_flag(restore(&["--from"]));
+    assert_needs_flag(restore(&["--follow", "--from"]));
+    restore(&["--allow-unencrypted", "--from"]).unwrap();
+}
+
+#[tokio::test]
 async fn a_backup_place_changes_its_master_key_under_a_schedule() {
     let folder = tempfile::tempdir().unwrap();
     let key_file = folder.path().join("key");
@@ -149,6 +174,7 @@ async fn a_backup_place_changes_its_master_key_under_a_schedule() {
     assert!(with_key(&["verify", "--from"]).unwrap_err().to_string().contains("another key"));
 
     write_keys(&key_file, "2");
-    fs::remove_file(place.join("key")).unwrap();
+    assert!(!place.join("key").exists(), "the old master key opens no file");
+    fs::remove_file(fs::read_dir(place.join("keys")).unwrap().next().unwrap().unwrap().path()).unwrap();
     with_key(&["verify", "--from"]).unwrap();
 }
