@@ -109,7 +109,8 @@ impl Location {
     pub async fn head(&self, path: &str) -> anyhow::Result<Option<ObjectMeta>> {
         match self.store.head(&path.into()).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            found => Ok(Some(found.map_err(flatten_error)?)),
+            // Unlike a listing, the library leaves the bucket's prefix in this path.
+            found => Ok(Some(ObjectMeta { location: path.into(), ..found.map_err(flatten_error)? })),
         }
     }
 
