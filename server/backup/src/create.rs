@@ -180,6 +180,11 @@ impl BackupJob<'_> {
             ensure!(self.storage.ids().await?.contains(&id), message);
         }
 
+        let stored = BTreeSet::from_iter(self.storage.location().paths(format::FILES).await?);
+        if let Some(file) = files.iter().chain([&catalog]).find(|file| !stored.contains(&file.name)) {
+            anyhow::bail!("{} has vanished during the backup: take it again", file.name);
+        }
+
         let cluster_version = self.nodes.cluster_version().await?;
         Ok(Manifest {
             format: FORMAT,

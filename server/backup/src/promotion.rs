@@ -6,7 +6,7 @@
 //!
 //! The two clusters share only the location, so a log that grows is the one sign of a living source.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context, ensure};
 use kv::{Clock, MonotonicClock};
@@ -25,8 +25,11 @@ use super::{
 
 /// The interval at which the log is listed while it is watched.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
-/// How late a living source's segment may be, beyond twice its interval. An election takes this long.
-const LATENESS: Duration = Duration::from_secs(3);
+/// How late a living source's segment may be, beyond twice its interval. Another of its nodes takes the schedule over
+/// within this time.
+const LATENESS: Duration = Duration::from_secs(12);
+/// A log that has ended long ago is watched for this long. A long segment shows only by its data files.
+const SHORTEST_WATCH: Duration = Duration::from_secs(3);
 /// How far the clocks of the two clusters may be apart.
 const CLOCK_SKEW: Duration = Duration::from_secs(60);
 /// The log interval is estimated from this many segments.
@@ -61,14 +64,16 @@ pub async fn promote(
             let storage = storage.insert(open_location(&state, source).await?);
             let mut applier = LogApplier::new(nodes, storage, allowances, warn);
             applier.check_source(&state).await?;
+            let end = LogEnd::of(storage).await?;
             if !allowances.loss {
-                check_source_has_stopped(nodes, storage).await?;
+                end.watch(nodes, storage).await?;
             }
             applier.catch_up().await?;
+            end.check_unchanged(storage).await?;
             check_no_later_backup(nodes, storage).await
         };
         match catch_up.await {
-            Err(error) if allowances.loss => warn(&format!("commits are lost: {error:#}")),
+            Err(error) if allowances.loss => warn(&format!("commits may be lost: {error:#}")),
             Err(error) => anyhow::bail!("{error:#}\n{ADVICE}"),
             Ok(()) => {}
         }
@@ -95,41 +100,75 @@ async fn open_location(state: &StandbyState, source: LogSource) -> anyhow::Resul
 /// Returns how long a living source may take for its next segment. A segment is never shorter than the log interval.
 fn longest_silence(segments: &[Span]) -> Duration {
     let length_ms = |span: &Span| span.until.physical_ms().saturating_sub(span.since.physical_ms());
-    let interval_ms = segments.iter().rev().take(SAMPLED_SEGMENTS).map(length_ms).min().unwrap_or(0);
+    let interval_ms = segments.iter().map(length_ms).min().unwrap_or(0);
     2 * Duration::from_millis(interval_ms) + LATENESS
 }
 
-/// Fails if the change log grows. Watches it, unless it has ended long ago.
-async fn check_source_has_stopped(nodes: &Nodes, storage: &Storage) -> anyhow::Result<()> {
-    let segments = storage.list_segments().await?;
-    let Some(last) = segments.iter().max_by_key(|span| span.until) else { return Ok(()) };
-    let silence = longest_silence(&segments);
+/// The end of the change log at one moment.
+struct LogEnd {
+    /// The last segments, in ascending order.
+    segments: Vec<Span>,
+    /// The paths of the manifests and the data files from the last segment on.
+    paths: BTreeSet<String>,
+}
 
-    let (now, history) = nodes.cluster_time().await?;
-    let end_ms = storage.clock_history().await?.unix_ms(last.until);
-    let age = Duration::from_millis(history.unix_ms(now).saturating_sub(end_ms));
-    let watched_until = SystemClock.now() + silence.min((silence + CLOCK_SKEW).saturating_sub(age));
+impl LogEnd {
+    async fn of(storage: &Storage) -> anyhow::Result<LogEnd> {
+        let mut segments = storage.list_segments().await?;
+        segments.drain(..segments.len().saturating_sub(SAMPLED_SEGMENTS));
 
-    let _watching = tools::progress::spinner("watching whether the source still writes");
-    while SystemClock.now() < watched_until {
-        SystemClock.sleep(WATCH_INTERVAL).await;
-        let has_grown = storage.list_segments_from(last.since).await?.iter().any(|span| span.until > last.until);
+        let mut end = LogEnd { segments, paths: BTreeSet::new() };
+        end.paths = end.current_paths(storage).await?;
+        Ok(end)
+    }
+
+    async fn current_paths(&self, storage: &Storage) -> anyhow::Result<BTreeSet<String>> {
+        let since = self.segments.last().map_or(0, |last| last.since.0);
+        let mut paths = BTreeSet::new();
+        for folder in [format::LOG, format::CHANGES] {
+            paths.extend(storage.location().paths_after(folder, &format!("{folder}/{since:020}")).await?);
+        }
+        Ok(paths)
+    }
+
+    /// Fails if the log has grown since.
+    async fn check_unchanged(&self, storage: &Storage) -> anyhow::Result<()> {
         ensure!(
-            !has_grown,
+            self.current_paths(storage).await?.is_subset(&self.paths),
             "the source still writes its change log to {storage}. Stop its clients, wait until the standby has their \
              commits, and then stop its nodes or run `flaredb backup schedule remove` there"
         );
+        Ok(())
     }
-    Ok(())
+
+    /// Fails if the log grows within the time that a living source needs for that.
+    async fn watch(&self, nodes: &Nodes, storage: &Storage) -> anyhow::Result<()> {
+        let silence = longest_silence(&self.segments);
+        let end = self.segments.last().map_or(Timestamp::ZERO, |last| last.until);
+        let end_ms = storage.clock_history().await?.unix_ms(end);
+        let (now, history) = nodes.cluster_time().await?;
+        let age = Duration::from_millis(history.unix_ms(now).saturating_sub(end_ms));
+        let watched_until =
+            SystemClock.now() + (silence + CLOCK_SKEW).saturating_sub(age).clamp(SHORTEST_WATCH, silence);
+
+        let _watching = tools::progress::spinner("watching whether the source still writes");
+        while SystemClock.now() < watched_until {
+            SystemClock.sleep(WATCH_INTERVAL).await;
+            self.check_unchanged(storage).await?;
+        }
+        Ok(())
+    }
 }
 
-/// Fails if the log has ended before a scheduled backup, whose commits the standby therefore lacks.
+/// Fails if the log has ended before a backup, whose commits the standby therefore lacks.
 async fn check_no_later_backup(nodes: &Nodes, storage: &Storage) -> anyhow::Result<()> {
     let position = get_standby(nodes).await?.1.state.map_or(0, |state| state.position);
-    let Some(backup) = storage.newest_manifest().await?.filter(|backup| backup.id > position) else { return Ok(()) };
-
-    let time = format::time_text(Timestamp(backup.id), &backup.clock_history);
-    anyhow::bail!("the backup of {time} is newer than the end of the change log. Only a restore of it has its commits")
+    let newest = storage.ids().await?.pop().unwrap_or(0);
+    ensure!(
+        newest <= position,
+        "backup {newest} is newer than the end of the change log. Only a restore of it has its commits"
+    );
+    Ok(())
 }
 
 #[cfg(test)]
@@ -140,6 +179,6 @@ mod tests {
     fn a_long_segment_after_an_outage_does_not_lengthen_the_watch() {
         let span = |since_ms, until_ms| Span { since: Timestamp::new(since_ms, 0), until: Timestamp::new(until_ms, 0) };
         let segments = [span(0, 10_000), span(10_000, 3_610_000)];
-        assert_eq!(longest_silence(&segments), Duration::from_secs(23));
+        assert_eq!(longest_silence(&segments), Duration::from_secs(32));
     }
 }

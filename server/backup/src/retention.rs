@@ -16,25 +16,45 @@ use super::{Storage, format, timeline};
 
 /// What a schedule no longer needs.
 pub(crate) struct Expiry {
-    /// The backup that restores the oldest time of the retention.
+    /// The log and the backups from this one on stay.
     pub oldest_kept: Timestamp,
+    /// The first of those backups that is intact.
+    pub oldest_intact: Timestamp,
+    horizon: Timestamp,
     expired_backups: Vec<Timestamp>,
 }
 
 impl Expiry {
-    /// Finds the backups that no time from `horizon` on needs. The `damaged` ones restore nothing.
+    /// Finds the backups that no time from `horizon` on needs. The `damaged` ones restore nothing at present.
     pub async fn find(storage: &Storage, horizon: Timestamp, damaged: &[u64]) -> anyhow::Result<Option<Expiry>> {
         let mut scheduled = Vec::new();
+        let mut unreadable = Vec::new();
         for id in storage.ids().await? {
-            if storage.manifest(id).await.is_ok_and(|manifest| manifest.scheduled) {
-                scheduled.push(Timestamp(id));
+            match storage.manifest(id).await {
+                Ok(manifest) if manifest.scheduled => scheduled.push(Timestamp(id)),
+                Ok(_) => {}
+                Err(_) => unreadable.push(Timestamp(id)),
             }
         }
+        Ok(Expiry::of(scheduled, &unreadable, damaged, horizon))
+    }
 
+    /// A fault may pass, so it only ever makes more stay.
+    fn of(
+        mut scheduled: Vec<Timestamp>,
+        unreadable: &[Timestamp],
+        damaged: &[u64],
+        horizon: Timestamp,
+    ) -> Option<Expiry> {
         let intact = Vec::from_iter(scheduled.iter().copied().filter(|id| !damaged.contains(&id.0)));
-        let Some(oldest_kept) = timeline::oldest_needed_backup(&intact, horizon) else { return Ok(None) };
+        let oldest_intact = timeline::oldest_needed_backup(&intact, horizon)?;
+
+        let mut all = [&scheduled[..], unreadable].concat();
+        all.sort_unstable();
+        let oldest_kept = timeline::oldest_needed_backup(&all, horizon)?.min(oldest_intact);
+
         scheduled.retain(|id| *id < oldest_kept);
-        Ok(Some(Expiry { oldest_kept, expired_backups: scheduled }))
+        Some(Expiry { oldest_kept, oldest_intact, horizon, expired_backups: scheduled })
     }
 
     /// Deletes all that it can, and fails if something stays. May be repeated.
@@ -65,8 +85,9 @@ impl Expiry {
             }
         }
 
+        // A backup by hand that began within the retention may still be running.
         let mut paths = location.paths(format::FILES).await?;
-        let is_old = |origin: Timestamp| unknown_until < origin && origin < self.oldest_kept;
+        let is_old = |origin: Timestamp| unknown_until < origin && origin < self.oldest_kept.min(self.horizon);
         paths.retain(|path| format::file_timestamp(path).is_some_and(is_old) && !used_paths.contains(path));
         location.delete(paths).await.and(manifests_deleted)
     }
@@ -95,5 +116,22 @@ impl Expiry {
         let mut paths = location.paths(format::CHANGES).await?;
         paths.retain(|path| format::file_timestamp(path).is_some_and(|origin| origin < log_start));
         location.delete(paths).await.and(manifests_deleted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_never_shortens_the_retention() {
+        let oldest_kept = |scheduled: &[u64], unreadable: &[u64], damaged: &[u64]| {
+            let timestamps = |ids: &[u64]| Vec::from_iter(ids.iter().copied().map(Timestamp));
+            Expiry::of(timestamps(scheduled), &timestamps(unreadable), damaged, Timestamp(25)).unwrap().oldest_kept.0
+        };
+        assert_eq!(oldest_kept(&[10, 20, 30, 40], &[], &[]), 20);
+        assert_eq!(oldest_kept(&[10, 20, 30, 40], &[], &[20]), 10);
+        assert_eq!(oldest_kept(&[10, 20, 30, 40], &[], &[10, 20, 30]), 20);
+        assert_eq!(oldest_kept(&[30, 40], &[20], &[]), 20);
     }
 }

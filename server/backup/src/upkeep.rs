@@ -97,6 +97,14 @@ impl Upkeep<'_> {
         let mut next_glance = SystemClock.now();
         let mut is_pruned = false;
         loop {
+            // The backup comes first. Otherwise terms that are shorter than a proof would never take one.
+            if backups.is_allowed() {
+                let outcome = self.back_up_if_due(&discover_nodes).await;
+                backups.record(outcome.is_err());
+                is_pruned &= matches!(outcome, Ok(false));
+                self.report(outcome.map(drop), |state| &mut state.backup_error).await;
+            }
+
             if proofs.is_allowed() {
                 let outcome = self.prove_if_due(&mut next_glance).await.context("the backups cannot be read back");
                 proofs.record(outcome.is_err());
@@ -107,13 +115,6 @@ impl Upkeep<'_> {
             if !std::mem::replace(&mut is_pruned, true) {
                 let outcome = self.prune().await.context("expired files stay");
                 self.report(outcome, |state| &mut state.retention_warning).await;
-            }
-
-            if backups.is_allowed() {
-                let outcome = self.back_up_if_due(&discover_nodes).await;
-                backups.record(outcome.is_err());
-                is_pruned = matches!(outcome, Ok(false));
-                self.report(outcome.map(drop), |state| &mut state.backup_error).await;
             }
             SystemClock.sleep(POLL_INTERVAL).await;
         }
@@ -135,7 +136,9 @@ impl Upkeep<'_> {
     async fn prove_if_due(&self, next_glance: &mut Instant) -> anyhow::Result<()> {
         let (state, now) = self.term.state().await?;
         let mut expected = vec![state.restorable_from, state.last_backup];
-        expected.retain(|id| *id != 0 && !state.damaged_backups.contains(id));
+        expected.retain(|id| {
+            state.restorable_from != 0 && *id >= state.restorable_from && !state.damaged_backups.contains(id)
+        });
 
         let mut is_due = has_passed(state.proved_at, verify_interval_ms(self.term.schedule()), now);
         if !is_due && SystemClock.now() >= *next_glance {
@@ -167,7 +170,7 @@ impl Upkeep<'_> {
 
         // The times are withdrawn before their files go.
         if state.restorable_from != 0 && state.restorable_from < expiry.oldest_kept.0 {
-            self.term.update(|state| state.restorable_from = expiry.oldest_kept.0).await?;
+            self.term.update(|state| state.restorable_from = expiry.oldest_intact.0).await?;
         }
         expiry.prune(self.storage, ago(schedule.retention_ms.max(schedule.catch_up_ms))).await
     }

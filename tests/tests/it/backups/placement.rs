@@ -21,7 +21,7 @@ fn secret_table(name: &str, parameters: &str) -> String {
 
 /// Starts a node in the zone a, whose table `t` must stay there.
 async fn start_source() -> (Cluster, Client) {
-    let source = Cluster::launch_in_zones(&["a"]);
+    let mut source = Cluster::launch_in_zones(&["a"]);
     source.wait_ready().await;
     let client = source.nodes()[0].connect().await.unwrap();
     rows(&client, &secret_table("t", "WITH (constraints = 'zone=a')")).await;
@@ -153,7 +153,7 @@ async fn a_standby_without_the_stores_stops_and_can_be_promoted() {
     let client = node.connect().await.unwrap();
     assert_eq!(rows(&client, "SELECT error LIKE '%zone=a%', to_regclass('t') FROM flaredb.standby").await, "t|");
 
-    output(source.nodes()[0].command("backup").args(["schedule", "remove"])).unwrap();
+    source.kill(0);
     assert_lacks_stores(node.command("promote").arg("--from").arg(&place));
     output(node.command("promote").args(["--allow-misplaced", "--from"]).arg(&place)).unwrap();
     assert_eq!(rows(&client, "SELECT count(*), pg_is_in_recovery() FROM t").await, "50|f");
