@@ -12,7 +12,7 @@
 //! An answer cannot be taken back from HTTP/2. So a connection that leaves its answers unread is closed when their
 //! memory is needed ([`ConnectionMemory::stalled`]).
 //!
-//! The clients of the KV service are one group, and a request cannot wait while it arrives. So answers leave room for
+//! The clients of the KV service are one group, and a request cannot wait once it arrives. So answers leave room for
 //! requests ([`AnswerCharge`]), and one connection can fill the group neither with answers nor with calls.
 
 use std::{
@@ -65,7 +65,9 @@ const MANY_CALLS: usize = 64;
 
 /// The bytes of all calls of the process that exceed the [`CallCost::assured_calls`] of their connections.
 static SURPLUS_CALL_BYTES: AtomicUsize = AtomicUsize::new(0);
-/// Grows whenever an [`AnswerCharge`], a short message or a surplus call finds no room on the node.
+/// The number of encoded answers of the process that HTTP/2 has not sent completely.
+static UNSENT_ANSWERS: AtomicUsize = AtomicUsize::new(0);
+/// Grows whenever an [`AnswerCharge`], a message or a surplus call finds no room on the node.
 static SHORTAGES: AtomicU64 = AtomicU64::new(0);
 
 /// Returns the bytes of answers above which a connection gets no further long ones. Surplus calls get three times that.
@@ -322,6 +324,7 @@ impl Requests {
         }
 
         let charge = self.charge.lock().sibling();
+        displace_unread_answers(charge.sibling(), bytes * self.cost.message_copies).await;
         let mut message = LongMessage::new(&self.connection.messages, charge, self.input[0], bytes);
         while !message.receive(&mut self.input) && !message.is_lost() {
             if !self.fill().await? {
@@ -368,6 +371,19 @@ impl Requests {
         *self.charge.lock() = charge;
         Ok(())
     }
+}
+
+/// Waits a little for the group of the empty `probe` to have room for `bytes`, while connections that leave answers unread
+/// may give way. A long message cannot wait once it arrives.
+async fn displace_unread_answers(mut probe: MemoryCharge, bytes: usize) {
+    let waiting = async {
+        while UNSENT_ANSWERS.load(Relaxed) > 0 && probe.could_hold(bytes) && !probe.resize_if_room(bytes) {
+            SHORTAGES.fetch_add(1, Relaxed);
+            SystemClock.sleep(ROOM_POLL).await;
+        }
+    };
+    // Without room, the message is refused as it arrives.
+    let _ = timeout(2 * STALLED_AFTER, waiting).await;
 }
 
 /// Returns the number of fields at the top level of a message of Protocol Buffers, up to the first malformed one.
@@ -494,6 +510,7 @@ struct UnsentAnswer {
 impl UnsentAnswer {
     fn new(data: Bytes, call: Arc<Call>, reserved: Option<AnswerCharge>) -> Self {
         call.connection.unsent_answers.fetch_add(1, Relaxed);
+        UNSENT_ANSWERS.fetch_add(1, Relaxed);
         let charge = call.charge.sibling();
         UnsentAnswer { data, call, reserved, backlog: Backlog::of_results(charge.sibling()), charge }
     }
@@ -522,6 +539,7 @@ impl AsRef<[u8]> for UnsentAnswer {
 impl Drop for UnsentAnswer {
     fn drop(&mut self) {
         self.call.connection.unsent_answers.fetch_sub(1, Relaxed);
+        UNSENT_ANSWERS.fetch_sub(1, Relaxed);
         self.call.connection.progress.fetch_add(PROGRESS_BYTES, Relaxed);
     }
 }
