@@ -1,7 +1,7 @@
 //! Forks: copies of a cluster's data directories that become a cluster of their own.
 //!
 //! ```text
-//!   flaredb fork       each copy, offline: a new cluster id, and no memory of the other nodes (`Identity::fork`)
+//!   flaredb fork       each copy, offline: new data keys, a new cluster id, and no memory of the other nodes (`Identity::fork`)
 //!   PD's first start   drops the addresses in its records of the stores
 //!   first SQL start    stops what reaches outside (`backup::cluster::detach_fork`), before any client is served
 //! ```

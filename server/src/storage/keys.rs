@@ -6,7 +6,6 @@
 use anyhow::{Context, ensure};
 use platform::data_dir::keys::KeyFile;
 use proto::wire::{DataKeyStatus, KeysResponse};
-use raftstore::log::LogEngine;
 
 use super::Storage;
 
@@ -67,26 +66,8 @@ impl Storage {
             "the damaged store that this node has set aside needs the old keys: wait until its replicas are rebuilt"
         );
         if self.engine.rewrite_tables_older_than(data_keys.current_id(), COMPACTIONS_PER_STEP)? < COMPACTIONS_PER_STEP {
-            self.delete_unused_keys(key_file)?;
+            key_file.delete_unused_keys(&self.engine, &self.log)?;
         }
-        Ok(())
-    }
-
-    /// Moves all but the table files to the current key, and deletes each old key under which nothing is left.
-    fn delete_unused_keys(&self, key_file: &KeyFile) -> anyhow::Result<()> {
-        self.engine.renew_logs_and_metadata()?;
-        self.log.reseal_old_entries()?;
-
-        let files = self.engine.key_usage()?;
-        let log = self.log.key_usage()?;
-        // A power loss must not undo a truncation that the count has seen.
-        self.log.sync()?;
-        if files.has_file_without_header {
-            return Ok(());
-        }
-
-        key_file.retire_data_keys(|id| files.bytes(id) == 0 && log.bytes(id) == 0)?;
-        tracing::info!(data_keys = key_file.data_keys().list().count(), "the unused data keys are retired");
         Ok(())
     }
 

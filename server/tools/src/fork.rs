@@ -25,8 +25,9 @@ pub struct ForkOptions {
     key: EncryptionKeyOptions,
 }
 
-/// Forks the directory, and prints the new cluster's id. May be repeated, also after a crash. Fails if a node runs on
-/// the directory, if it has no store of a cluster, or if it may be the original.
+/// Forks the directory, gives it data keys of its own if it is encrypted, and prints the new cluster's id. May be
+/// repeated, also after a crash. Fails if a node runs on the directory, if it has no store of a cluster, or if it may
+/// be the original.
 pub fn run(options: &ForkOptions) -> anyhow::Result<()> {
     let ForkOptions { data_dir: path, name, in_place, key } = options;
     let mut store = OfflineStore::open(path, key)?;
@@ -39,6 +40,14 @@ pub fn run(options: &ForkOptions) -> anyhow::Result<()> {
          or give --in-place if you mean this one",
         path.display()
     );
+
+    // The keys come first, so that a directory with the fork's name has its own.
+    if !store.identity.is_in_fork(name) && !store.replace_data_keys().context("the data keys cannot be replaced")? {
+        eprintln!(
+            "warning: some files of store {id} still need a data key of the original. Once the fork runs, use \
+             `flaredb ctl encryption retire-data-keys`"
+        );
+    }
     store.identity.fork(name)?;
 
     // A store that replaces this one after damage finds its cluster by this file.
@@ -49,5 +58,7 @@ pub fn run(options: &ForkOptions) -> anyhow::Result<()> {
 
     println!("Store {id} belongs to the fork \"{name}\", whose cluster id is {:016x}.", cluster.0);
     println!("Fork the other copies with the same name. Then start them all with a --join list of all copies.");
+    println!("Its cron jobs and row-level TTL will be paused, and its subscriptions disabled.");
+    println!("To resume the jobs: SELECT flaredb.resume_jobs();");
     Ok(())
 }

@@ -10,10 +10,13 @@ use clap::Args;
 use node::identity::Identity;
 use platform::data_dir::DataDir;
 use proto::{StoreId, wire::Build};
-use raftstore::engine::{
-    DamageDetection,
-    ledger::SyncLedger,
-    rocks::{RocksEngine, RocksOptions},
+use raftstore::{
+    engine::{
+        DamageDetection,
+        ledger::SyncLedger,
+        rocks::{RocksEngine, RocksOptions},
+    },
+    log::FileLog,
 };
 
 use crate::encryption_key::EncryptionKeyOptions;
@@ -22,6 +25,7 @@ use crate::encryption_key::EncryptionKeyOptions;
 pub(crate) struct OfflineStore {
     pub id: StoreId,
     pub identity: Identity,
+    engine: Arc<RocksEngine>,
     ledger: Arc<SyncLedger>,
     /// It is last, so that the directory stays locked until the engine is closed.
     pub data_dir: DataDir,
@@ -47,9 +51,33 @@ impl OfflineStore {
                 .with_context(|| format!("the store in {} cannot be opened", path.display()))?;
 
         let no_store = || format!("{} has no store of a cluster yet, so it does not need this command", path.display());
-        let identity = Identity::look(Arc::new(engine))?.with_context(no_store)?;
+        let engine = Arc::new(engine);
+        let identity = Identity::look(engine.clone())?.with_context(no_store)?;
         let id = identity.store.with_context(no_store)?;
-        Ok(OfflineStore { id, identity, ledger, data_dir })
+        Ok(OfflineStore { id, identity, engine, ledger, data_dir })
+    }
+
+    /// Writes an encrypted store again under a new data key, and deletes the old keys. Returns false if one must stay,
+    /// for a snapshot in transit or for a damaged store that was set aside. May be repeated after a crash.
+    pub(crate) fn replace_data_keys(&self) -> anyhow::Result<bool> {
+        let Some(key_file) = self.data_dir.key_file() else { return Ok(true) };
+        let detection = DamageDetection { ledger: Some(self.ledger.clone()), ..DamageDetection::default() };
+        let log = FileLog::open_checked(&self.data_dir.log(), detection, self.data_dir.encryption())?;
+
+        key_file.add_data_key()?;
+        self.engine.renew_logs_and_metadata()?;
+        if !self.data_dir.quarantined_stores().is_empty() {
+            return Ok(false);
+        }
+
+        // Compactions that RocksDB has begun under the old key must end before its files are listed.
+        self.engine.wait_for_compactions()?;
+        self.engine.rewrite_tables_older_than(key_file.data_keys().current_id(), usize::MAX)?;
+        self.engine.wait_for_compactions()?;
+        ensure!(!self.engine.has_background_errors(), "a compaction has failed: the disk may be full or damaged");
+
+        key_file.delete_unused_keys(&self.engine, &log)?;
+        Ok(key_file.data_keys().list().count() == 1)
     }
 
     /// Records that the changes are on disk.

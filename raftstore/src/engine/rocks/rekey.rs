@@ -76,6 +76,11 @@ impl RocksEngine {
         Ok(table_count)
     }
 
+    /// Waits until no compaction runs or is due. Until then, one may hold files that another has replaced.
+    pub fn wait_for_compactions(&self) -> Result<(), EngineError> {
+        self.db.wait_for_compact(&Default::default()).map_err(engine_error)
+    }
+
     /// Returns the bytes of the engine's files by their data keys, snapshots included. A file that was deleted before
     /// the call does not return after a power loss.
     pub fn key_usage(&self) -> Result<KeyUsage, EngineError> {

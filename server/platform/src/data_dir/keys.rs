@@ -13,8 +13,12 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use kv::Clock;
 use parking_lot::Mutex;
-use raftstore::encryption::{
-    DataKeys, Encryption, FileHeader, Fingerprint, Key, KeyId, KeyRing, MAX_DATA_KEYS, MasterKeys, UnsealError,
+use raftstore::{
+    encryption::{
+        DataKeys, Encryption, FileHeader, Fingerprint, Key, KeyId, KeyRing, MAX_DATA_KEYS, MasterKeys, UnsealError,
+    },
+    engine::rocks::RocksEngine,
+    log::{FileLog, LogEngine},
 };
 
 use super::{LOG, STATE, quarantine::QUARANTINE, replace_file};
@@ -228,8 +232,26 @@ impl KeyFile {
         })
     }
 
+    /// Moves all but the table files to the current key, and deletes each old key under which nothing is left.
+    pub fn delete_unused_keys(&self, engine: &RocksEngine, log: &FileLog) -> anyhow::Result<()> {
+        engine.renew_logs_and_metadata()?;
+        log.reseal_old_entries()?;
+
+        let of_files = engine.key_usage()?;
+        let of_log = log.key_usage()?;
+        // A power loss must not undo a truncation that the count has seen.
+        log.sync()?;
+        if of_files.has_file_without_header {
+            return Ok(());
+        }
+
+        self.retire_data_keys(|id| of_files.bytes(id) == 0 && of_log.bytes(id) == 0)?;
+        tracing::info!(data_keys = self.data_keys().list().count(), "the unused data keys are retired");
+        Ok(())
+    }
+
     /// Deletes the old data keys for which `is_unused` holds. What they have encrypted is lost.
-    pub fn retire_data_keys(&self, is_unused: impl Fn(KeyId) -> bool) -> anyhow::Result<()> {
+    fn retire_data_keys(&self, is_unused: impl Fn(KeyId) -> bool) -> anyhow::Result<()> {
         self.change_data_keys(|data_keys| {
             data_keys.retire(is_unused);
             Ok(())
@@ -254,7 +276,7 @@ impl KeyFile {
 #[cfg(test)]
 mod tests {
     use proto::wire::Build;
-    use raftstore::engine::rocks::{RocksEngine, RocksOptions};
+    use raftstore::engine::rocks::RocksOptions;
 
     use super::{super::DataDir, *};
 
