@@ -51,6 +51,12 @@ pub enum Feature {
     NamedRows,
     /// A backup's manifest that says whether its cluster is encrypted.
     EncryptedSource,
+    /// A branch whose rows are in backups before it is filled.
+    BackedUpBranches,
+    /// The names of prepared transactions in backups and in the change log.
+    LoggedPrepares,
+    /// A database whose cron jobs and row-level TTL are paused.
+    PausedJobs,
     /// A table named [`UPGRADE_TEST_TABLE`]. It stands for a new format in the tests of rolling upgrades.
     UpgradeTest,
 }
@@ -67,7 +73,10 @@ impl Feature {
             | Feature::TableClaims
             | Feature::XidLogs
             | Feature::NamedRows
+            | Feature::PausedJobs
             | Feature::EncryptedSource
+            | Feature::BackedUpBranches
+            | Feature::LoggedPrepares
             | Feature::ProviderCases
             | Feature::UnaccentRules => 9,
             Feature::UpgradeTest => NEXT_FOR_TESTS,
@@ -88,6 +97,9 @@ impl Feature {
             Feature::NamedRows => "keeping the fields of a whole row in a stored query",
             Feature::ProviderCases => "the cases of a locale provider",
             Feature::EncryptedSource => "marking the backups of an encrypted cluster",
+            Feature::BackedUpBranches => "backups of unfilled branches",
+            Feature::LoggedPrepares => "prepared transactions in backups",
+            Feature::PausedJobs => "pausing the jobs of a database",
             Feature::UpgradeTest => "the table that tests upgrades",
         }
     }

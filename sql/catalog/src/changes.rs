@@ -11,7 +11,7 @@ use pg::ObjectKind;
 use proto::version::{Feature, UPGRADE_TEST_TABLE};
 
 use crate::{
-    CatalogSnapshot, Object, Roles, Sequence, Table,
+    CatalogSnapshot, Database, Object, Roles, Sequence, Table,
     configuration::ConfigurationChange,
     database::DatabaseChange,
     dependency::references::References,
@@ -125,6 +125,9 @@ impl CatalogChanges {
         }
         if self.put_objects.iter().flat_map(|object| &object.statements).any(|text| has_named_row(text)) {
             features.push(Feature::NamedRows);
+        }
+        if self.databases.values().filter_map(|change| change.after.as_ref()).any(Database::are_jobs_paused) {
+            features.push(Feature::PausedJobs);
         }
         if self.names_past_privilege() {
             features.push(Feature::PastPrivilege);

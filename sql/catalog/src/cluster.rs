@@ -58,6 +58,8 @@ pub enum View {
     Tasks,
     /// `flaredb.backups`: the times that the backup schedule can restore.
     Backups,
+    /// `flaredb.paused_jobs`: the databases whose cron jobs and row-level TTL are paused.
+    PausedJobs,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -80,7 +82,7 @@ pub enum View {
 
 impl View {
     /// The views of the schema `flaredb`, with their names.
-    pub const OWN: [(&str, View); 17] = [
+    pub const OWN: [(&str, View); 19] = [
         ("regions", View::Regions),
         ("region_peers", View::RegionPeers),
         ("placement", View::Placement),
@@ -99,6 +101,7 @@ impl View {
         ("usage", View::Usage),
         ("tasks", View::Tasks),
         ("backups", View::Backups),
+        ("paused_jobs", View::PausedJobs),
     ];
 
     /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
@@ -173,6 +176,7 @@ impl View {
             View::Usage => USAGE,
             View::Tasks => TASKS,
             View::Backups => BACKUPS,
+            View::PausedJobs => &[("database", Text), ("cause", Text), ("resume_with", Text)],
             View::NamespaceGrants => {
                 &[("namespace", Text), ("grantee", Text), ("may_select", Bool), ("may_update", Bool)]
             }

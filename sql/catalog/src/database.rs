@@ -63,6 +63,28 @@ pub struct Database {
     /// For such a branch, unless it is a rewind: how it becomes one.
     #[prost(message, optional, boxed, tag = "12")]
     pub pending_rewind: Option<Box<PendingRewind>>,
+    /// Why its cron jobs and row-level TTL are paused: a [`PauseCause`] as its Protobuf number.
+    #[prost(enumeration = "PauseCause", tag = "13")]
+    pub pause_cause: i32,
+}
+
+/// Why the jobs of a database are paused. The discriminants are part of the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+pub enum PauseCause {
+    /// They are not paused.
+    None = 0,
+    /// The whole cluster was restored.
+    Restore = 1,
+    /// The whole cluster is a fork.
+    Fork = 2,
+    /// The database was restored alone.
+    DatabaseRestore = 3,
+    /// It is a branch.
+    Branch = 4,
+    /// It is an ordinary copy of another database.
+    Copy = 5,
+    /// A dump has brought jobs into it.
+    Dump = 6,
 }
 
 /// A database whose place a branch has taken, or may take.
@@ -126,6 +148,10 @@ pub struct BranchOrigin {
     /// Whether the record was restored from another cluster, which alone has the snapshot.
     #[prost(bool, tag = "4")]
     pub is_elsewhere: bool,
+    /// Whether backups and the change log have the branch's rows from its creation on. Otherwise they have them once it
+    /// is filled.
+    #[prost(bool, tag = "5")]
+    pub is_backed_up: bool,
 }
 
 /// Where the keys of one table of a branch come from.
@@ -175,9 +201,16 @@ impl Database {
         self.pending_rewind.is_none() && self.predecessors.contains(&other.as_predecessor())
     }
 
-    /// Returns the record as another cluster stores it. There, a branch that is still being filled has no rows.
+    /// Returns whether this is a branch whose rows no backup has until it is filled.
+    pub fn is_missing_from_backups(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| !origin.is_backed_up)
+    }
+
+    /// Returns the record as another cluster stores it. There, a branch that is still being filled is an ordinary
+    /// database, unless it [has no rows](Self::is_missing_from_backups).
     #[must_use]
     pub fn without_source(mut self) -> Self {
+        self.origin.take_if(|origin| origin.is_backed_up);
         if let Some(origin) = &mut self.origin {
             origin.is_elsewhere = true;
             self.connects = false;

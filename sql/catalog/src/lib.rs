@@ -46,6 +46,7 @@ pub mod envelope;
 pub mod error;
 pub mod fence;
 pub mod indexes;
+pub mod job_pause;
 pub mod large_object;
 pub mod lease;
 pub mod lookup;

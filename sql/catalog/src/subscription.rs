@@ -33,8 +33,8 @@ pub fn origin_name(subscription: u32) -> String {
     format!("pg_{}", subscription)
 }
 
-/// Returns an object as a restore brings it back. A subscription is disabled and loses its slot, which the original may
-/// still be using. Any other object is unchanged.
+/// Returns an object as the copy of a cluster has it. A subscription is disabled and loses its slot, which the original
+/// may still be using. Any other object is unchanged.
 pub fn disabled(object: &ObjectDescriptor) -> ObjectDescriptor {
     let Some(subscription) = object.subscription() else { return object.clone() };
     let disabled = Subscription { enabled: false, slot_name: None, ..subscription.clone() };

@@ -25,12 +25,12 @@ const MAX_STATE_CHANGES: usize = 16;
 /// The pause after a failure to read the jobs, and the least time between looks at the catalog.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Returns the name of the database whose jobs run. A copy of it under another name runs none.
+/// Returns the name of the database whose jobs run, unless they are paused. A copy under another name runs none.
 fn scheduled_database(gateway: &Gateway) -> Option<String> {
     let catalog = gateway.known_catalog();
     let database = catalog.database(&catalog.configuration().cron().database_name).ok()?;
     let is_installed = catalog.database_has(database.id, catalog::summary::Feature::Cron);
-    is_installed.then_some(database.name)
+    (is_installed && !database.are_jobs_paused()).then_some(database.name)
 }
 
 /// Runs this node's share of the jobs, until `stop` completes.
@@ -81,8 +81,10 @@ impl CronLauncher {
         let (ts, history) = gateway.config().pd.cluster_time().await?;
         let now = (ts.physical_ms() / 1000).cast_signed();
         let jobs = tables.jobs().await?;
-        // The publisher runs these jobs, and their effects arrive as its changes.
-        if tables.is_subscribed().await? {
+        // A dump may have paused the database, and brought these jobs, during the wait.
+        let is_scheduled = scheduled_database(gateway).is_some_and(|database| database == tables.database);
+        // The publisher runs subscribed jobs, and their effects arrive as its changes.
+        if !is_scheduled || tables.is_subscribed().await? {
             return Ok(LaunchPlan::repeat_after(Duration::ZERO));
         }
 

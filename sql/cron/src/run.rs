@@ -96,6 +96,11 @@ fn connect(tables: &CronTables, settings: &CronSettings, claim: &Claim) -> SqlRe
 /// Runs a command as a Query message. Returns the number of rows of its last statement, or else that statement's tag.
 /// Fails with 25001 if it leaves a transaction block open, which the end of the session rolls back.
 async fn execute(session: &mut LocalSession, command: &str) -> SqlResult<String> {
+    // A copy may have taken the database's name since the firing was planned.
+    if session.backend().database.are_jobs_paused() {
+        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the jobs of the database are paused"));
+    }
+
     // A job may delete rows by their age, so a jump of the clocks must not reach it before it is confirmed.
     let (now, history) = session.gateway().config().pd.cluster_time().await?;
     session.set_clock((history.unix_ms(now) - history.suspect_jump_ms()).cast_signed() * 1000);

@@ -26,8 +26,8 @@ const SETTINGS: [(&str, &str); 8] = [
 ];
 
 const READ: &str = "
-    SELECT jobid, j.schedule, s.schedule, s.fired_at, s.runid, s.alive_at
-    FROM (SELECT jobid, schedule FROM cron.job WHERE active) j FULL JOIN cron.job_state s USING (jobid)";
+    SELECT jobid, j.schedule, s.schedule, s.fired_at, s.runid, s.alive_at, j.database
+    FROM (SELECT jobid, schedule, database FROM cron.job WHERE active) j FULL JOIN cron.job_state s USING (jobid)";
 const SUBSCRIPTIONS: &str = "SELECT 1 FROM pg_subscription_rel WHERE srrelid = 'cron.job'::regclass";
 const TRACK: &str = "
     INSERT INTO cron.job_state AS s (jobid, schedule, fired_at, alive_at) VALUES ($1, $2, $3, $3)
@@ -106,16 +106,23 @@ impl CronTables {
         Ok((self.now_ms().await? / 1000).cast_signed())
     }
 
-    /// Returns the jobs that are active or have a state.
+    /// Returns the jobs that are active or have a state. One that would run in a paused database counts as inactive.
     pub async fn jobs(&self) -> SqlResult<Vec<Job>> {
         let state = |row: &[Datum]| {
             let fired_at = integer_at(row, 3)?;
             let alive_at = integer_at(row, 5)?;
             Some(JobState { schedule: text_at(row, 2)?, fired_at, run: integer_at(row, 4), alive_at })
         };
-        let job =
-            |row: Vec<Datum>| Some(Job { id: integer_at(&row, 0)?, schedule: text_at(&row, 1), state: state(&row) });
-        Ok(self.query(READ, Vec::new()).await?.into_iter().filter_map(job).collect())
+        let rows = self.query(READ, Vec::new()).await?;
+
+        let catalog = self.node.gateway().known_catalog();
+        let job = |row: Vec<Datum>| {
+            let database = text_at(&row, 6).and_then(|name| catalog.database(&name).ok());
+            let is_paused = database.is_some_and(|database| database.are_jobs_paused());
+            let schedule = text_at(&row, 1).filter(|_| !is_paused);
+            Some(Job { id: integer_at(&row, 0)?, schedule, state: state(&row) })
+        };
+        Ok(rows.into_iter().filter_map(job).collect())
     }
 
     /// Returns whether `cron.job` belongs to a subscription, even a disabled one.

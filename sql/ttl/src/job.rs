@@ -41,7 +41,7 @@ pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &TtlPolicy, failu
     let mut retries = 0;
     while let Some(start) = position.clone() {
         let catalog = node.gateway().database_catalog(first.database.id).await?;
-        let policy = TtlPolicy::of(&catalog, &first.database, first.table.id);
+        let policy = TtlPolicy::of(&catalog, &first.database, first.table.id).filter(|_| !catalog.are_jobs_paused());
         let Some(policy) = policy.filter(|policy| policy.table.storage_id == first.table.storage_id) else { break };
         match process_page(node, job, &policy, start, failures).await {
             Ok(next) => {

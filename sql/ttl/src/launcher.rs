@@ -1,7 +1,7 @@
 //! Starts the TTL jobs of one node. While no table has TTL, it has no timer, and waits for a change of the catalog.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -27,7 +27,7 @@ pub const TASK_NAME: &str = "row-level TTL";
 const TICK: Duration = Duration::from_millis(500);
 /// The most TTL jobs that a node runs at once.
 const MAX_JOBS: usize = 16;
-/// The longest wait for a table's first job. The wait lets a restore add its foreign keys before any row is deleted.
+/// The longest wait for a table's first job. The wait lets a script add its foreign keys before any row is deleted.
 const MAX_FIRST_WAIT: Duration = Duration::from_secs(3600);
 /// The longest wait after a job has failed or was left to another node, which may die.
 const MAX_RETRY_WAIT: Duration = Duration::from_secs(300);
@@ -119,10 +119,11 @@ impl TtlLauncher {
             return Ok(());
         }
 
-        self.ttl_versions.retain(|database, _| cluster.database_has(*database, Feature::Ttl));
+        let databases = Vec::from_iter(cluster.databases_with(Feature::Ttl).filter(|it| !it.are_jobs_paused()));
+        let ids = BTreeSet::from_iter(databases.iter().map(|database| database.id));
+        self.ttl_versions.retain(|database, _| ids.contains(database));
         self.schedules.retain(|table, _| self.ttl_versions.contains_key(&table.database));
 
-        let databases = Vec::from_iter(cluster.databases_with(Feature::Ttl));
         for database in databases {
             let version = (database.name.clone(), cluster.ttl_version(database.id));
             if self.ttl_versions.get(&database.id) != Some(&version) {

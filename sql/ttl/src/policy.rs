@@ -73,6 +73,9 @@ impl TtlPolicy {
 
     /// Returns whether `catalog` still has this version of the table, with the same expression, owner and rate limit.
     pub fn is_current(&self, catalog: &CatalogSnapshot) -> bool {
+        if catalog.are_jobs_paused() {
+            return false;
+        }
         TtlPolicy::of(catalog, &self.database, self.table.id).is_some_and(|now| {
             (now.table.version, &now.table.schema, &now.condition, now.owner, now.time_per_row)
                 == (self.table.version, &self.table.schema, &self.condition, self.owner, self.time_per_row)

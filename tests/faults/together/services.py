@@ -113,6 +113,15 @@ def slot(observer):
     observer.bank.check_numbers(list(reader.numbers), mark)
 
 
+def resume_jobs(cluster):
+    """Lets the cron jobs of a restored or forked cluster run. Under cluster version 8, a setting pauses them."""
+    with Session(cluster, "postgres") as session:
+        if session.insist("SHOW cron.launch_active_jobs") == "off":
+            session.insist("ALTER SYSTEM RESET cron.launch_active_jobs")
+        elif session.insist("SELECT to_regclass('flaredb.paused_jobs')"):
+            session.insist("SELECT flaredb.resume_jobs()")
+
+
 def wait_for_tick(session):
     now = session.insist("SELECT now()")
     until("a new tick of the cron job", lambda: session.value("SELECT at FROM ticks WHERE at > %s LIMIT 1", now))

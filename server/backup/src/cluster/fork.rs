@@ -7,20 +7,17 @@
 //! One transaction does it all, and writes this record. So it happens once for each fork, and what an operator turns on
 //! afterwards stays on. Every node waits for it before it serves clients or starts any such work.
 
-use std::sync::Arc;
-
 use catalog::{
-    configuration::{ConfigurationChange, cron::CronSetting},
     error::SqlResult,
+    job_pause::PauseCause,
     store::{self, CATALOG_VERSION, DETACHED_FORK, REPLICATION_SLOTS, set_counter},
 };
 use futures::future::BoxFuture;
 use gateway::Gateway;
 use kv::{CommitOptions, CommitTsFloor, ScanOptions, Txn};
-use pg::extensions::pg_cron;
-use proto::{ClusterId, version::Feature};
+use proto::ClusterId;
 
-use super::{catalog_rows, restore::restored_record, schedule};
+use super::{job_pause::pause_jobs, schedule};
 
 /// Removes the backup schedule and the replication slots, disables subscriptions, and pauses cron jobs and row-level
 /// TTL, unless the fork `cluster` has done so before. Returns once this gateway's catalog shows that. After an error,
@@ -51,17 +48,14 @@ async fn detached_version(txn: &Txn, cluster: ClusterId) -> SqlResult<Option<u64
 async fn detach(gateway: &Gateway, txn: &Txn, cluster: ClusterId) -> SqlResult<u64> {
     schedule::discard(gateway, txn).await?;
     delete_slots(txn).await?;
-    pause_cron(gateway, txn).await?;
-    pause_subscriptions_and_ttl(txn).await?;
+    pause_jobs(gateway, txn, PauseCause::Fork).await?;
 
     let version = store::version(txn).await? + 1;
     set_counter(txn, CATALOG_VERSION, version)?;
     txn.put(store::id_key(DETACHED_FORK, 0), [cluster.0.to_be_bytes(), version.to_be_bytes()].concat())?;
     txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
 
-    tracing::warn!(
-        "this cluster is a new fork: it has no backup schedule or slots, and subscriptions, cron and TTL rest"
-    );
+    tracing::warn!("this cluster is a new fork, without a backup schedule or slots: see flaredb.paused_jobs");
     Ok(version)
 }
 
@@ -78,36 +72,4 @@ async fn delete_slots(txn: &Txn) -> SqlResult<()> {
         txn.delete(key)?;
     }
     Ok(())
-}
-
-/// Disables subscriptions and pauses row-level TTL, as a restore does.
-async fn pause_subscriptions_and_ttl(txn: &Txn) -> SqlResult<()> {
-    for (key, value) in catalog_rows(txn).await? {
-        let new_value = restored_record(&key, &value)?;
-        if new_value != value {
-            txn.put(key, new_value)?;
-        }
-    }
-    Ok(())
-}
-
-/// Turns `cron.launch_active_jobs` off if a database has `pg_cron`.
-async fn pause_cron(gateway: &Gateway, txn: &Txn) -> SqlResult<()> {
-    let mut is_installed = false;
-    let mut scan = txn.scan(ScanOptions { range: store::rows_of(store::OBJECTS), ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        for (_, value) in page.rows {
-            let object = catalog::object::decode(&value)?;
-            is_installed |= object.kind == pg::ObjectKind::Extension && object.name == pg_cron::NAME;
-        }
-    }
-    if !is_installed {
-        return Ok(());
-    }
-
-    let catalog = store::load_cluster(txn).await?;
-    let base = Arc::clone(catalog.configuration());
-    let edited = Arc::new(base.with_parameter(CronSetting::LaunchActiveJobs.name(), Some("off"))?);
-    let allows_record = gateway.config().pd.cluster_version().await?.allows(Feature::ClusterSettings);
-    store::configuration::put(txn, &catalog, &ConfigurationChange { base, edited, allows_record })
 }

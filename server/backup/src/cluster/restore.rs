@@ -10,10 +10,10 @@ use catalog::{
     CatalogSnapshot, database,
     descriptor::record,
     error::{SqlError, SqlResult, SqlState},
-    journal, object,
+    job_pause::PauseCause,
+    journal,
     snapshot::placement::ConstraintChanges,
     store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
-    subscription,
 };
 use futures::future::BoxFuture;
 use gateway::{
@@ -28,7 +28,11 @@ use proto::{
     wire::StandbyState,
 };
 
-use super::{catalog_ranges, catalog_rows, data_ranges, live_keys::system_table};
+use super::{
+    catalog_ranges, catalog_rows, data_ranges,
+    job_pause::{pause_jobs, with_subscription_disabled},
+    live_keys::system_table,
+};
 
 /// Maximum number of ids that PD allocates in one request.
 const IDS_AT_ONCE: u64 = 1 << 20;
@@ -79,29 +83,6 @@ async fn is_cluster_empty(txn: &Txn) -> SqlResult<bool> {
         }
     }
     Ok(store::ids::are_unused(txn).await? && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))
-}
-
-/// Returns a catalog record as it is restored. Subscriptions are disabled, because the original cluster may still use
-/// their slots. Row-level TTL is paused.
-pub(super) fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
-    if system_table(key) == Some(store::DESCRIPTORS)
-        && let Some(table) = record::decode(value)?.with_ttl_paused()
-    {
-        return Ok(record::encode(&table));
-    }
-    with_subscription_disabled(key, value)
-}
-
-/// Returns a catalog record unchanged, unless it is that of a subscription.
-pub(super) fn with_subscription_disabled(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
-    if system_table(key) == Some(store::OBJECTS) {
-        let object = object::decode(value)?;
-        if object.subscription().is_some() {
-            return Ok(object::encode(&subscription::disabled(&object)));
-        }
-    }
-
-    Ok(Bytes::copy_from_slice(value))
 }
 
 /// Begins or resumes the restore of a backup. Returns `false` if that restore has already finished. Fails with
@@ -193,7 +174,7 @@ pub fn restore_run(gateway: &Gateway, backup: Timestamp, run: SortedRun) -> BoxF
 }
 
 /// Finishes a restore: replaces the catalog, including roles and login rules, and publishes it to all gateways.
-/// With `standby`, the cluster becomes one with that state. Its TTL is not paused, and so resumes at the promotion.
+/// With `standby`, the cluster becomes one with that state. Otherwise its jobs are paused.
 pub fn finish_restore<'a>(
     gateway: &'a Gateway,
     backup: Timestamp,
@@ -223,14 +204,15 @@ pub fn finish_restore<'a>(
                     record::versioned(&database::decode(value)?.without_source())
                 }
                 Some(_) => with_subscription_disabled(key, value)?,
-                None => restored_record(key, value)?,
+                None => Bytes::copy_from_slice(value),
             };
             txn.put(key.to_vec(), record)?;
             txn.make_room().await?;
         }
 
-        if let Some(state) = standby {
-            store::standby::mark(&txn, state)?;
+        match standby {
+            Some(state) => store::standby::mark(&txn, state)?,
+            None => pause_jobs(gateway, &txn, PauseCause::Restore).await?,
         }
 
         // A catalog that this build cannot read must not be committed.

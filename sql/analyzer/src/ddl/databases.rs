@@ -60,6 +60,11 @@ pub enum DatabaseStatement {
         /// The database's name.
         name: String,
     },
+    /// What FlareDB's function `resume_jobs` does for one database.
+    ResumeJobs {
+        /// The database's name.
+        name: String,
+    },
     /// COMMENT ON DATABASE.
     Comment {
         /// The database to comment on.

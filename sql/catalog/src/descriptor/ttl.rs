@@ -33,8 +33,8 @@ impl TableDescriptor {
         self.annotation(AnnotationKind::TtlExpression, WHOLE)
     }
 
-    /// Returns the table as a restore brings it back: paused, so that the rows of an old backup stay. `None` if it has
-    /// neither an expression nor a [`PAUSE`] of its own, which would override that of an ancestor.
+    /// Returns the table as a copy has it under cluster version 8, which lacks [`crate::job_pause`]: paused. `None` if
+    /// it has neither an expression nor a [`PAUSE`] of its own, which would override that of an ancestor.
     pub fn with_ttl_paused(&self) -> Option<TableDescriptor> {
         let pairs = self.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned);
         let (pauses, mut parameters): (Vec<String>, Vec<String>) =

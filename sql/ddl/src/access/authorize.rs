@@ -156,6 +156,7 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
         DatabaseStatement::Drop { name, .. }
         | DatabaseStatement::Alter { name, .. }
         | DatabaseStatement::RefreshVersion { name }
+        | DatabaseStatement::ResumeJobs { name }
         | DatabaseStatement::Comment { name, .. } => (Some(name), None),
     };
 

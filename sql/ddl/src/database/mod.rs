@@ -5,6 +5,7 @@
 
 mod case_rules;
 pub mod database_copy;
+pub mod job_pause;
 pub mod rewind;
 pub mod sequences;
 
@@ -89,6 +90,7 @@ pub async fn run(
             let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, "version has not changed");
             pending.catalog.database(name).map(|_| vec![notice])
         }
+        DatabaseStatement::ResumeJobs { name } => job_pause::resume(gateway, pending, name).await,
         DatabaseStatement::Comment { name, text } => {
             let comment = Some(text.to_owned()).filter(|text| !text.is_empty());
             let database = pending.catalog.database(name)?;

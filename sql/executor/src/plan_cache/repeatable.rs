@@ -39,6 +39,7 @@ const RETRY_SAFE_FUNCTIONS: &[&str] = &[
     "pg_total_relation_size",
     "pg_try_advisory_xact_lock*",
     "pg_xact_status",
+    "resume_jobs",
     "set_config",
     "system_user",
     "txid_*",

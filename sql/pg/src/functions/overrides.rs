@@ -146,6 +146,8 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
             host.call(available::INSTALL_FILE, &[TEXT; 2], arguments, VOID)
         }),
     ),
+    (16_102, Implementation::SessionCalled(|_, arguments, host| host.call("resume_jobs", &[], arguments, VOID))),
+    (16_103, Implementation::SessionCalled(|_, arguments, host| host.call("resume_jobs", &[TEXT], arguments, VOID))),
     (domains::CHECK_FUNCTION, Implementation::Called(domains::check)),
     // `pg_logical_slot_get_changes`, `pg_logical_slot_peek_changes` and their binary forms.
     (3782, Implementation::SessionRecords),

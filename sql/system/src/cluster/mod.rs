@@ -18,6 +18,7 @@
 //!   flaredb.subscriptions  a row for each subscription of the database: state, position, lag and last error
 //!   flaredb.standby        one row on a standby: the time of its source that it has reached, its lag and its error
 //!   flaredb.backups        one row with a backup schedule: the times that it has proved, and its errors
+//!   flaredb.paused_jobs    a row for each database whose cron jobs and row-level TTL are paused
 //!   flaredb.usage          a row for each resource group on each node: its CPU time, waits, memory and limits
 //!   flaredb.namespace_grants   a row for each role with privileges on a namespace of the public KV service
 //! ```

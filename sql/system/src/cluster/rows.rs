@@ -88,6 +88,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::Subscriptions => super::subscriptions::add_subscription_rows(&mut rows, client, catalog).await?,
         View::Standby => add_standby_row(&mut rows, client).await?,
         View::Backups => add_backups_row(&mut rows, client).await?,
+        View::PausedJobs => add_paused_job_rows(&mut rows, catalog),
         View::Dropped => super::dropped::add_dropped_rows(&mut rows, client, catalog).await?,
         View::Usage => super::usage::add_usage_rows(&mut rows, client, catalog).await?,
         View::Tasks => super::tasks::add_task_rows(&mut rows, client, catalog).await?,
@@ -116,6 +117,20 @@ async fn add_standby_row(rows: &mut SystemTable, client: &kv::Client) -> Result<
         ("error", if state.error.is_empty() { Datum::Null } else { Datum::text(state.error.clone()) }),
     ]);
     Ok(())
+}
+
+/// Adds the rows of `flaredb.paused_jobs`. A standby runs the jobs of no database.
+fn add_paused_job_rows(rows: &mut SystemTable, catalog: &CatalogSnapshot) {
+    for database in catalog.databases() {
+        let (cause, resume_with) = if database.are_jobs_paused() {
+            (database.pause_cause().name(), catalog::job_pause::resume_statement(&database.name))
+        } else if catalog.is_standby() && database.connects {
+            ("standby", "flaredb promote".to_owned())
+        } else {
+            continue;
+        };
+        rows.push(&[("database", text(&database.name)), ("cause", text(cause)), ("resume_with", text(&resume_with))]);
+    }
 }
 
 /// Adds the row of `flaredb.backups`, if the cluster has a backup schedule.

@@ -4,7 +4,7 @@ import secrets
 import shutil
 
 from tests.faults.together.patience import exit_status, insist, require
-from tests.faults.together.services import wait_for_expiry, wait_for_tick
+from tests.faults.together.services import resume_jobs, wait_for_expiry, wait_for_tick
 from tests.faults.together.session import Session
 from tests.faults.together.step import step
 
@@ -15,14 +15,16 @@ def back_up_and_restore(turn):
     place = site.fresh_path("backup")
     marks = site.marks()
     try:
-        turn.source.call("backup", "--to", place)
+        turn.source.call("backup", "--to", place, "--key-file", site.backup_key)
     finally:
         site.note_backup()
 
-    turn.program.refuses("new cluster", "restore", "--from", place, *turn.source.endpoint())
+    from_place = ["--from", place, "--key-file", site.backup_key]
+    turn.program.refuses("new cluster", "restore", *from_place, *turn.source.endpoint())
     with site.scratch("restored") as restored, restored:
-        insist("the restore", lambda: restored.call("restore", "--from", place))
+        insist("the restore", lambda: restored.call("restore", *from_place))
         site.check_banks(restored, marks)
+        resume_jobs(restored)
         with Session(restored, turn.database) as session:
             wait_for_tick(session)
     shutil.rmtree(place)
@@ -85,7 +87,8 @@ def promote_standby(turn):
 
     marks = site.marks()
     site.wait_for_change_log()
-    insist("the promotion", lambda: site.standby.call("promote", *site.from_place()))
+    turn.program.refuses("still writes", "promote", *site.standby.endpoint())
+    insist("the promotion", lambda: site.standby.call("promote", "--allow-loss", *site.from_place()))
     status = exit_status("restore --follow", site.follower)
     require(status == 0, f"restore --follow ended with {status} after the promotion")
 

@@ -2,6 +2,7 @@
 
 from tests.faults.together.bank import ACCOUNTS
 from tests.faults.together.patience import require, until
+from tests.faults.together.services import wait_for_expiry
 from tests.faults.together.session import Session
 from tests.faults.together.site import ARCHIVE_ROWS
 from tests.faults.together.step import step
@@ -98,6 +99,21 @@ def rewind_database(turn):
     yield
 
     turn.site.drop_database(f"{name}_renamed")
+
+
+@step("flaredb.resume_jobs()", "view paused_jobs", since=9)
+def resume_branch(turn):
+    name = turn.site.fresh("resumed")
+    cause = f"SELECT cause FROM flaredb.paused_jobs WHERE database = '{name}'"
+    turn.sql.run(f"CREATE DATABASE {name} TEMPLATE {turn.database} AS OF SYSTEM TIME '-0s'")
+    turn.sql.expect(cause, "branch")
+    yield
+
+    turn.sql.run("SELECT flaredb.resume_jobs(%s)", name)
+    turn.sql.expect(cause, None)
+    with Session(turn.source, name) as session:
+        wait_for_expiry(session)
+    turn.site.drop_database(name)
 
 
 @step("flaredb.check_table()")

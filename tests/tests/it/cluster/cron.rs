@@ -102,16 +102,15 @@ async fn dumps_and_backups_carry_the_jobs() {
     output(node.command("backup").arg("--to").arg(&backup)).unwrap();
     output(Command::new(reference_bin().join("pg_dump")).arg("-f").arg(&dump).arg(node.connection())).unwrap();
 
-    rows(&client, "ALTER SYSTEM SET cron.launch_active_jobs = off").await;
     rows(&client, "DROP EXTENSION pg_cron").await;
     output(Command::new("psql").args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"]).arg(&dump).arg(node.connection()))
         .unwrap();
-    rows(&client, "ALTER SYSTEM RESET cron.launch_active_jobs").await;
 
     let other = Cluster::start_ready(1).await;
     output(other.nodes()[0].command("restore").arg("--from").arg(&backup)).unwrap();
     for copy in [client, other.nodes()[0].connect().await.expect("the cluster is ready")] {
-        rows(&copy, "DELETE FROM cron.job_run_details").await;
+        assert_eq!(rows(&copy, "SELECT database FROM flaredb.paused_jobs").await, "postgres");
+        rows(&copy, "DELETE FROM cron.job_run_details; SELECT flaredb.resume_jobs('postgres')").await;
         wait_for(&copy, "SELECT bool_or(jobid = 1 AND return_message = '1 row') FROM cron.job_run_details").await;
         assert_ne!(rows(&copy, "SELECT cron.schedule('@yearly', '')").await, "1");
     }

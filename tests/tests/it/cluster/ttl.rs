@@ -171,25 +171,6 @@ async fn create_tables_with_options(client: &Client) -> String {
 }
 
 #[tokio::test]
-async fn a_restore_pauses_the_parameters() {
-    let (cluster, client) = start(1).await;
-    let (other, other_client) = start(1).await;
-    let node = &cluster.nodes()[0];
-    let backup = cluster.dir().join("backup");
-    let expected = create_tables_with_options(&client).await;
-
-    let address = |database: &str| format!("{} dbname={database}", node.connection());
-    output(node.command("backup").arg("--to").arg(&backup)).unwrap();
-    output(other.nodes()[0].command("restore").arg("--from").arg(&backup)).unwrap();
-    output(node.command("restore").args(["--database", "postgres", "--as", "past", "--from"]).arg(&backup)).unwrap();
-    for copy in [other_client, connect(&address("past")).await.unwrap()] {
-        assert!(rows(&copy, OPTIONS).await.contains("t|ttl_pause=true"));
-        rows(&copy, "ALTER TABLE t RESET (ttl_pause)").await;
-        assert_eq!(rows(&copy, OPTIONS).await, expected);
-    }
-}
-
-#[tokio::test]
 #[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn a_dump_keeps_the_parameters() {
     let (cluster, client) = start(1).await;
@@ -211,6 +192,7 @@ async fn a_dump_keeps_the_parameters() {
 
     let twin = connect(&address("twin")).await.unwrap();
     assert_eq!(rows(&twin, OPTIONS).await, expected);
+    rows(&twin, "SELECT flaredb.resume_jobs('twin')").await;
     rows(&twin, "INSERT INTO h VALUES (2, '2000-01-01'); INSERT INTO t VALUES (2, '2000-01-01')").await;
     wait_for(&twin, "SELECT array_agg(k) FROM ONLY t", "{1}").await;
     assert_eq!(rows(&twin, "SELECT k FROM h").await, "2");

@@ -17,11 +17,10 @@ const SETUP: [&str; 7] = [
     "CREATE SUBSCRIPTION feed CONNECTION 'port=1' PUBLICATION p WITH (connect = false)",
     "ALTER SUBSCRIPTION feed ENABLE",
 ];
-/// The numbers of slots, enabled subscriptions and tables with paused TTL, and whether cron jobs start.
+/// The numbers of slots and of subscriptions that are enabled or have a slot, and why jobs are paused.
 const JOBS: &str = "SELECT (SELECT count(*) FROM pg_replication_slots),
-    (SELECT count(*) FROM pg_subscription WHERE subenabled),
-    (SELECT count(*) FROM pg_class WHERE 'ttl_pause=true' = ANY (reloptions)),
-    current_setting('cron.launch_active_jobs')";
+    (SELECT count(*) FROM pg_subscription WHERE subenabled OR subslotname IS NOT NULL),
+    (SELECT string_agg(cause, ',') FROM flaredb.paused_jobs)";
 
 fn fork(data_dir: &Path) -> Result<String> {
     output(Command::new(binary()).args(["fork", "--name", "staging", "--data-dir"]).arg(data_dir))
@@ -77,22 +76,22 @@ async fn forked_copies_are_a_cluster_of_their_own() {
     // While the third copy is down, the fork must not take its original for it.
     staging.start(0);
     staging.start(1);
-    assert_eq!(query(&staging, 1, JOBS).await, "0|0|1|off");
+    assert_eq!(query(&staging, 1, JOBS).await, "0|0|fork");
     let stores = staging.nodes()[0].ctl(&["store", "list"]).unwrap().to_string();
     assert!(original.nodes().iter().all(|node| !stores.contains(&node.address())), "{stores}");
     assert!(!has_backup_schedule(&staging));
 
     query(&staging, 0, "DELETE FROM t WHERE id > 5").await;
-    query(&staging, 0, "ALTER SYSTEM RESET cron.launch_active_jobs").await;
+    query(&staging, 0, "SELECT flaredb.resume_jobs()").await;
     query(&original, 0, "INSERT INTO t SELECT generate_series(21, 120)").await;
     staging.start(2);
-    assert_eq!(query(&staging, 2, JOBS).await, "0|0|1|on", "a later start pauses nothing again");
+    assert_eq!(query(&staging, 2, JOBS).await, "0|0|", "a later start pauses nothing again");
 
     for node in 0..3 {
         assert_eq!(query(&staging, node, "SELECT count(*) FROM t").await, "5");
         assert_eq!(query(&original, node, "SELECT count(*) FROM t").await, "120");
     }
-    assert_eq!(query(&original, 0, JOBS).await, "1|1|0|on");
+    assert_eq!(query(&original, 0, JOBS).await, "1|1|");
     assert!(has_backup_schedule(&original));
 
     let cluster_id = |cluster: &Cluster| cluster.nodes()[0].ctl(&["cluster", "status"]).unwrap()["cluster_id"].clone();
@@ -103,4 +102,27 @@ async fn forked_copies_are_a_cluster_of_their_own() {
         Ok(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_fork_shares_no_data_key_with_its_original() {
+    let folder = tempfile::tempdir().unwrap();
+    let key_file = folder.path().join("key");
+    std::fs::write(&key_file, "1".repeat(64)).unwrap();
+    let flags = ["--encryption-key-file", key_file.to_str().unwrap()];
+    let mut cluster = Cluster::launch_with(1, &flags, false);
+    cluster.wait_ready().await;
+    query(&cluster, 0, "CREATE TABLE t AS SELECT generate_series(1, 1000) n").await;
+    cluster.kill(0);
+
+    for _ in 0..2 {
+        let mut command = Command::new(binary());
+        command.args(["fork", "--in-place", "--name", "staging", "--data-dir"]).arg(cluster.nodes()[0].data_dir());
+        output(command.args(flags)).unwrap();
+    }
+
+    cluster.start(0);
+    assert_eq!(query(&cluster, 0, "SELECT sum(n) FROM t").await, "500500");
+    let keys = cluster.nodes()[0].ctl(&["encryption", "status"]).unwrap();
+    assert!(keys[0]["data_key"] == 2 && keys[1].is_null(), "{keys}");
 }

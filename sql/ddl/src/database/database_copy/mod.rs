@@ -17,6 +17,7 @@ mod constraints;
 mod foreign_values;
 mod loader;
 mod origins;
+mod pause;
 mod properties;
 mod records;
 mod roles;
@@ -121,7 +122,12 @@ pub async fn copy(
     on_misplaced: OnMisplaced,
 ) -> SqlResult<Vec<String>> {
     let is_backup = original.kind == SourceKind::Backup;
-    if is_backup || (original.kind == SourceKind::Template && original.database.lacks_source()) {
+    let lacks_rows = match original.kind {
+        SourceKind::Template => original.database.lacks_source(),
+        SourceKind::Branch(_) => false,
+        SourceKind::Backup => original.database.is_missing_from_backups(),
+    };
+    if lacks_rows {
         original.database.check_filled("copy")?;
     }
     if is_backup {
@@ -162,6 +168,8 @@ pub async fn copy(
         SourceKind::Branch(ts) => job.store_origins(ts).await?,
         SourceKind::Backup => job.convert_foreign_values().await?,
     }
+
+    job.pause_jobs().await?;
 
     let changes = job.pending.changes.other_databases.entry(new.id).or_default();
     changes.put_objects = job.objects;
@@ -231,8 +239,7 @@ impl DatabaseCopy<'_> {
         let first_sequence = first_table + tables.len() as u64;
         for (old, storage_id) in tables.into_iter().zip(first_table..) {
             old.check_collator_versions()?;
-            let paused = old.with_ttl_paused().filter(|_| self.source.kind != SourceKind::Template);
-            let mut new = paused.unwrap_or_else(|| TableDescriptor::clone(old));
+            let mut new = TableDescriptor::clone(old);
             new.storage_id = storage_id;
             new.annotate(AnnotationKind::Origin, WHOLE, None);
             new.annotate(AnnotationKind::Truncation, WHOLE, None);

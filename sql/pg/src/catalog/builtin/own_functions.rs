@@ -105,6 +105,14 @@ pub(crate) fn own_rows() -> &'static [ProcRow] {
                 argnames: Some(&["name", "contents"]),
                 ..internal(16_101, "install_extension_file", &[TEXT, TEXT], VOID)
             },
+            ProcRow { namespace: FLAREDB, volatile: b'v', ..internal(16_102, "resume_jobs", &[], VOID) },
+            ProcRow {
+                namespace: FLAREDB,
+                volatile: b'v',
+                strict: true,
+                argnames: Some(&["database"]),
+                ..internal(16_103, "resume_jobs", &[TEXT], VOID)
+            },
             ProcRow {
                 retset: true,
                 allargtypes: Some(&[ANYARRAY, ANYELEMENT, INT4]),

@@ -100,6 +100,7 @@ impl Session {
             }
             _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
             "pg_extension_config_dump" => Box::pin(self.mark_dumped_relation(arguments)).await.map(|()| void_datum()),
+            "resume_jobs" => Box::pin(self.resume_jobs(text_argument(arguments, 0))).await.map(|()| void_datum()),
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
             _ => call_strict_function(&mut self.transaction(), name, arguments).await,
         }

@@ -296,6 +296,7 @@ impl Session {
         let tag = checked?;
 
         update_dependent_objects(&self.gateway, &before, &mut pending).boxed().await?;
+        self.pause_or_warn_of_pause(statement, &before, &mut pending).boxed().await?;
         pending.draw_part_oids(&self.gateway, &before).boxed().await?;
         placement::check(&self.gateway, &before, &pending).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };

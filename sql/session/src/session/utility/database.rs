@@ -6,7 +6,7 @@ use analyzer::ddl::DatabaseStatement;
 use catalog::{
     CatalogSnapshot, Database,
     access::{Securable, denied},
-    error::{SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState},
     store::prepared::PreparedRecord,
 };
 use ddl::{
@@ -41,6 +41,7 @@ impl UtilityStatement for DatabaseStatement {
                 DatabaseStatement::Drop { .. } => "DROP DATABASE",
                 DatabaseStatement::Rename { .. }
                 | DatabaseStatement::Alter { .. }
+                | DatabaseStatement::ResumeJobs { .. }
                 | DatabaseStatement::RefreshVersion { .. } => "ALTER DATABASE",
                 DatabaseStatement::Comment { .. } => "COMMENT",
             };
@@ -71,6 +72,7 @@ impl UtilityStatement for DatabaseStatement {
                 }
                 DatabaseStatement::Alter { .. }
                 | DatabaseStatement::RefreshVersion { .. }
+                | DatabaseStatement::ResumeJobs { .. }
                 | DatabaseStatement::Comment { .. } => {}
             }
 
@@ -105,6 +107,7 @@ impl Session {
         }
         if let DatabaseStatement::Rename { to, .. } = statement {
             let renamed = pending.catalog.database(to)?;
+            notices.extend(renamed.pause_notice(Severity::Notice));
             if renamed.pending_rewind.is_none() {
                 database::sequences::advance(&gateway, &renamed).boxed().await?;
             }

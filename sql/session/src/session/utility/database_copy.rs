@@ -6,7 +6,7 @@ use std::sync::Arc;
 use analyzer::ddl::DatabaseStatement;
 use catalog::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState},
     journal,
     role::POSTGRES,
     store,
@@ -74,8 +74,10 @@ impl Session {
         let context = (&*gateway, &*backend, &txn);
         let copy = database_copy::copy(context, pending, (original, records), &new_database, on_misplaced);
         let created_roles = guard.run(copy.boxed()).await?;
+        let notice = self.pending_copy()?.catalog.database(name)?.pause_notice(Severity::Notice);
 
         self.commit().await?;
+        self.outbox.add_notices(notice);
         Ok(created_roles)
     }
 

@@ -15,6 +15,7 @@ mod dispatch;
 mod dry_run;
 pub(super) mod event_triggers;
 mod extension_script;
+mod job_pause;
 mod load;
 mod maintenance;
 mod materialized;

@@ -179,7 +179,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     Entry::cost(Cost::Constant, "_pg_truetypid _pg_truetypmod _pg_interval_type check_table"),
     Entry::cost(
         Cost::Linear(8),
-        "_pg_expandarray current_of install_extension_file row_locator row_locators tid_on_first_page",
+        "_pg_expandarray current_of install_extension_file resume_jobs row_locator row_locators tid_on_first_page",
     ),
     Entry::cost(
         Cost::Checked,
