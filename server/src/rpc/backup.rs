@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use backup::{format, prepare_location};
+use backup::{cluster::Promotion, format, prepare_location};
 use bytes::Bytes;
 use gateway::placement::OnMisplaced;
 use kv::SortedRun;
@@ -115,10 +115,11 @@ impl Backup for Services {
     async fn set_standby_error(&self, request: Request<SetStandbyErrorRequest>) -> RpcResult<Done> {
         done_response(backup::cluster::set_standby_error(self.gateway()?, request.into_inner().error).await)
     }
-    async fn promote(&self, _: Request<PromoteRequest>) -> RpcResult<PromoteResponse> {
-        let state = backup::cluster::promote(self.gateway()?).await.map_err(sql_status)?;
+    async fn promote(&self, request: Request<PromoteRequest>) -> RpcResult<PromoteResponse> {
+        let promotion = backup::cluster::promote(self.gateway()?, request.into_inner().allows_loss);
+        let Promotion { state, lost_transactions } = promotion.await.map_err(sql_status)?;
         let left_out_databases = self.sql_node()?.drop_branches_without_source().await.map_err(sql_status)?;
-        Ok(Response::new(PromoteResponse { state: Some(state), left_out_databases }))
+        Ok(Response::new(PromoteResponse { state: Some(state), left_out_databases, lost_transactions }))
     }
 
     type RestoreDatabaseStream = super::call_streams::ResponseStream<proto::wire::RestoreDatabaseResponse>;

@@ -98,6 +98,8 @@ sqlstates! {
     DEPENDENT_OBJECTS_STILL_EXIST = "2BP01";
     /// invalid_schema_name: no such schema.
     INVALID_SCHEMA_NAME = "3F000";
+    /// transaction_rollback: the transaction cannot commit, and a retry of the statement does not help.
+    TRANSACTION_ROLLBACK = "40000";
     /// serialization_failure: the client should retry the transaction.
     SERIALIZATION_FAILURE = "40001";
     /// deadlock_detected: this transaction was chosen as the victim.

@@ -14,6 +14,9 @@
 //!
 //! Each branch has its own service safe point. With one for all, a gateway with an outdated catalog could move it past
 //! a branch that another gateway is creating.
+//!
+//! Backups and the change log read a branch as it was at some earlier time, and need its source for that. So the release
+//! waits until they have passed the commit that has filled or dropped the branch.
 
 mod expired;
 
@@ -42,6 +45,7 @@ use proto::{
     keyspace::{SQL_KEYSPACE, table_prefix},
     settings::Setting,
     version::Feature,
+    wire::ServiceSafePoint,
 };
 
 use self::expired::ExpiredStorage;
@@ -49,6 +53,12 @@ use crate::{Gateway, config::GatewayConfig};
 
 /// The start of the name of a branch's service safe point. The branch's unique id follows.
 const SERVICE_PREFIX: &str = "branch-";
+/// The start of the names of the service safe points of backups and of the change log. While one lies before the end of
+/// a branch's origin, the branch keeps its snapshot.
+pub const BACKUP_SERVICE_PREFIX: &str = "backup-";
+/// The most filled or dropped branches whose snapshots wait for a backup. PD has room for only so many service safe
+/// points, and a change log that is stuck must not stop CREATE DATABASE.
+const MAX_KEPT_FOR_BACKUPS: usize = 2_000;
 /// The life of a branch's service safe point. It must not end before the branch is filled, however long the cluster is
 /// down.
 const SAFE_POINT_TTL: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -353,14 +363,14 @@ impl Gateway {
     }
 
     /// Removes the service safe points and the records of the branches that are filled or dropped, or were never
-    /// committed.
+    /// committed. Those that a backup may still read stay.
     pub async fn release_branches(&self) -> SqlResult<()> {
         let client = self.client();
         let points = client.service_safe_points().await?;
         let txn = client.begin().await?;
         let fills = branch_fills::read_all(&txn).await?;
 
-        for point in points {
+        for point in &points {
             let branch = point.service.strip_prefix(SERVICE_PREFIX).and_then(|id| id.parse::<u64>().ok());
             let set_ms = point.expires_ms.saturating_sub(SAFE_POINT_TTL.as_millis() as u64);
             let age = Duration::from_millis(txn.start_ts().physical_ms().saturating_sub(set_ms));
@@ -376,10 +386,32 @@ impl Gateway {
         self.publish(store::version(&txn).await?.into()).await?;
         let unfilled =
             BTreeSet::from_iter(self.known_catalog().unfilled_branches().map(|(branch, _)| branch.unique_id()));
-        for branch in fills.into_keys().filter(|branch| !unfilled.contains(branch)) {
+        let ended = BTreeSet::from_iter(fills.into_keys().filter(|branch| !unfilled.contains(branch)));
+        let kept = self.still_read_by_backups(&ended, &points).await?;
+
+        for &branch in ended.difference(&kept) {
             client.remove_service_safe_point(&service_name(branch)).await?;
             branch_fills::delete(&txn, branch)?;
         }
         Ok(store::commit(&txn).await.map(drop)?)
+    }
+
+    /// Returns those of the `ended` branches that had not ended at the oldest of the backups' service safe points.
+    async fn still_read_by_backups(
+        &self,
+        ended: &BTreeSet<u64>,
+        points: &[ServiceSafePoint],
+    ) -> SqlResult<BTreeSet<u64>> {
+        let of_backups = points.iter().filter(|point| point.service.starts_with(BACKUP_SERVICE_PREFIX));
+        let Some(oldest) = of_backups.map(|point| point.ts).min().filter(|_| !ended.is_empty()) else {
+            return Ok(BTreeSet::new());
+        };
+
+        let then = self.client().begin_at(Timestamp(oldest));
+        let mut ended_then = branch_fills::read_all(&then).await?;
+        for (branch, _) in store::load_cluster(&then).await?.unfilled_branches() {
+            ended_then.remove(&branch.unique_id());
+        }
+        Ok(ended.iter().copied().filter(|branch| !ended_then.contains_key(branch)).take(MAX_KEPT_FOR_BACKUPS).collect())
     }
 }

@@ -29,7 +29,10 @@ use bytes::Bytes;
 use catalog::{
     FenceOutcome, SchemaFence,
     error::{SqlError, SqlResult, SqlState},
-    store::prepared::{self, PreparedRecord, SERIALIZABLE_LOCK},
+    store::{
+        self, lost_prepared,
+        prepared::{self, PreparedRecord, SERIALIZABLE_LOCK},
+    },
     table_locks::Mode,
 };
 use futures::future::BoxFuture;
@@ -61,6 +64,17 @@ fn check_writes(others: &[PreparedRecord], writes: &[KeyRange]) -> SqlResult<()>
         Some(_) => Err(SqlError::serialization("A prepared serializable transaction has read what this one writes.")),
         None => Ok(()),
     }
+}
+
+/// Returns the record of the transaction `gid`, if another cluster has prepared it.
+async fn find_lost(txn: &Txn, gid: &str) -> SqlResult<Option<PreparedRecord>> {
+    Ok(lost_prepared::read(txn).await?.into_iter().find(|record| record.gid == gid))
+}
+
+fn lost_error(gid: &str) -> SqlError {
+    SqlError::new(SqlState::TRANSACTION_ROLLBACK, format!("prepared transaction with identifier \"{gid}\" is lost"))
+        .with_detail("This cluster was restored or promoted from the one that had prepared it, and lacks its writes.")
+        .with_hint("End it with ROLLBACK PREPARED. If the other systems have committed, do its work here again.")
 }
 
 impl PreparedTransactions<'_> {
@@ -109,7 +123,8 @@ impl PreparedTransactions<'_> {
     }
 
     async fn lock_name(&self, txn: &Txn, record: &PreparedRecord) -> SqlResult<()> {
-        if self.live(&|other: &PreparedRecord| other.gid == record.gid).await?.is_empty() {
+        let is_live = !self.live(&|other: &PreparedRecord| other.gid == record.gid).await?.is_empty();
+        if !is_live && find_lost(&self.config.client.begin().await?, &record.gid).await?.is_none() {
             match txn.lock_rows(&[record.name_key()], &lock_request(NAME_PATIENCE, "PREPARE TRANSACTION")).await {
                 Err(kv::Error::LockTimeout) => {}
                 locked => return Ok(locked.map(drop)?),
@@ -167,7 +182,7 @@ impl PreparedTransactions<'_> {
     /// Commits or rolls back the prepared transaction `gid`, once `authorize` has accepted its record. Returns that record.
     ///
     /// Fails with 42704 if there is no such transaction, also because another session has just finished it. After 08007
-    /// the statement can be repeated.
+    /// the statement can be repeated. The commit of a [lost](lost_prepared) transaction fails with 40000.
     pub fn finish<'a>(
         &'a self,
         gid: &'a str,
@@ -188,8 +203,19 @@ impl PreparedTransactions<'_> {
                 }
             }
 
-            let message = format!("prepared transaction with identifier \"{gid}\" does not exist");
-            Err(SqlError::new(SqlState("42704"), message))
+            let txn = self.config.client.begin().await?;
+            let Some(lost) = find_lost(&txn, gid).await? else {
+                let message = format!("prepared transaction with identifier \"{gid}\" does not exist");
+                return Err(SqlError::new(SqlState("42704"), message));
+            };
+            authorize(&lost)?;
+            if commits {
+                return Err(lost_error(gid));
+            }
+
+            txn.delete(lost_prepared::key(&lost))?;
+            store::commit(&txn).await?;
+            Ok(lost)
         })
     }
 

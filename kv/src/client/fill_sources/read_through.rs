@@ -1,4 +1,4 @@
-//! Reads a table's gaps without filling them, for when the disks lack room.
+//! Reads a table's gaps without filling them: for backups, and for when the disks lack room.
 //!
 //! A key of the source may be missing in the table for two reasons: it was never filled, or it was filled and then
 //! deleted. Every write fills its key first, so the table's own snapshot at T tells them apart. A page takes up to four
@@ -24,7 +24,7 @@ use proto::{
     wire::KeyValue,
 };
 
-use super::{span_with_prefix, with_prefix};
+use super::{FillSource, span_with_prefix, with_prefix};
 use crate::{
     Error, PackedRows,
     client::{
@@ -141,6 +141,28 @@ impl Client {
                     Err(error) => return Err(error),
                 }
             }
+        })
+    }
+
+    /// Reads the first rows of `span` at `ts`, whatever fill sources this client knows. Fills nothing. With a
+    /// `fill_source`, the span lies within one of its indexes. Without, only stored rows are read.
+    ///
+    /// Fails with [`Error::SnapshotTooOld`] if `ts` is gone, or the fill source's snapshot is and no claim keeps it.
+    pub fn read_without_filling<'a>(
+        &'a self,
+        span: &'a KeyRange,
+        fill_source: Option<&'a FillSource>,
+        ts: Timestamp,
+    ) -> BoxFuture<'a, Result<SpanPage, Error>> {
+        Box::pin(async move {
+            let options = SpanOptions { limit: 0, reverse: false };
+            let source = fill_source.map(|fill_source| fill_source.source);
+            let mut page = MergedPage { covered: Some(span.clone()), source, ..MergedPage::default() };
+
+            let source_ts = fill_source.map(|fill_source| fill_source.ts);
+            self.read_merged_pages(std::slice::from_mut(&mut page), source_ts, options, PointReadOptions::at(ts))
+                .await?;
+            Ok(page.finish(span, options))
         })
     }
 

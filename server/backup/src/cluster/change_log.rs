@@ -2,7 +2,8 @@
 //!
 //! Most of them come from the change feed. Bulk loads, index builds and table rewrites do not: they write below the
 //! feed's position, into key ranges that a later catalog commit makes visible. So such a range is read at that commit,
-//! and its rows are logged as changes of that commit. The tables of a branch count as added when their origin goes.
+//! and its rows are logged as changes of that commit. So are the tables of a new branch, with all that they inherit.
+//! Those of a branch from cluster version 8 count as added when their origin goes.
 //!
 //! The changes of a span of time depend only on the cluster's history, not on who reads them or in which steps.
 
@@ -24,12 +25,16 @@ use proto::{
 };
 
 use super::{
-    PAGE_BYTES, catalog_ranges, data_ranges,
+    catalog_ranges, data_ranges,
     live_keys::{LiveTables, TableStorage},
+    prepared::{PreparedNames, are_names_allowed},
+    snapshot::Snapshot,
 };
 
 /// The system tables whose records own key ranges.
 const OWNERS: [u64; 2] = [DESCRIPTORS, DATABASES];
+/// The most names of prepared transactions in one page, which then has about 1 MiB at most.
+const NAMES_PER_PAGE: usize = 4096;
 
 /// A reader of all changes that a restore needs, from a timestamp on.
 pub struct ChangeLog {
@@ -38,6 +43,8 @@ pub struct ChangeLog {
     /// The permanent tables and the databases at `position`, by the keys of their records.
     tables: BTreeMap<Bytes, TableStorage>,
     live_tables: LiveTables,
+    /// Whether an earlier step has had the names of prepared transactions.
+    has_logged_names: bool,
 }
 
 /// What the catalog commits of one step have changed.
@@ -65,8 +72,8 @@ impl SchemaChanges {
         Ok(())
     }
 
-    /// Returns the ranges to read whole, each with its commit timestamp. `tables` has all origins of the step.
-    fn ranges_to_copy(&self, tables: &LiveTables) -> Vec<(KeyRange, Timestamp)> {
+    /// Returns the ranges to read whole, by commit timestamp. `tables` has all origins of the step.
+    fn ranges_to_copy(&self, tables: &LiveTables) -> BTreeMap<Timestamp, Vec<KeyRange>> {
         let filled_at = BTreeMap::from_iter(self.filled_tables.iter().copied());
         let has_origin = |(range, commit_ts): &&(KeyRange, Timestamp)| {
             let storage_id = split_table_prefix(&range.start).map_or(0, |(_, storage_id, _)| storage_id);
@@ -74,7 +81,11 @@ impl SchemaChanges {
         };
 
         let filled = filled_at.iter().map(|(storage_id, ts)| (table_range(SQL_KEYSPACE, *storage_id), *ts));
-        self.new_ranges.iter().filter(|new| !has_origin(new)).cloned().chain(filled).collect()
+        let mut ranges = BTreeMap::<_, Vec<_>>::new();
+        for (range, commit_ts) in self.new_ranges.iter().filter(|new| !has_origin(new)).cloned().chain(filled) {
+            ranges.entry(commit_ts).or_default().push(range);
+        }
+        ranges
     }
 
     /// Returns whether `change` is a write of a branch's table after that has lost its origin.
@@ -99,7 +110,8 @@ impl ChangeLog {
             }
         }
 
-        let mut log = ChangeLog { client, position: since, tables, live_tables: LiveTables::default() };
+        let live_tables = LiveTables::default();
+        let mut log = ChangeLog { client, position: since, tables, live_tables, has_logged_names: false };
         log.collect_live_tables();
         Ok(log)
     }
@@ -128,10 +140,15 @@ impl ChangeLog {
             self.live_tables.add(table);
         }
 
+        let mut prepared = self.prepared_names(until).await?;
         let mut ranges = Vec::from_iter(catalog_ranges().chain(data_ranges()));
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
         let mut feed = self.client.changes(FeedOptions { ranges, since: self.position, until, old_values: false });
         while let Some(page) = feed.next_page().await.map_err(SqlError::from)? {
+            if let Some(names) = &mut prepared {
+                names.note_commits(&page);
+            }
+
             // Rows of an invisible range are either never needed, or are copied when it becomes visible. Deletions are
             // always kept, because a backup may hold the row.
             let needed = page.into_iter().filter(|change| {
@@ -140,13 +157,18 @@ impl ChangeLog {
             let logged = |Change { key, commit_ts, value, .. }| LoggedChange { key, commit_ts: commit_ts.0, value };
             sink(needed.map(logged).collect()).await?;
         }
+        for page in prepared.as_ref().map(PreparedNames::changes).unwrap_or_default().chunks(NAMES_PER_PAGE) {
+            sink(page.to_vec()).await?;
+        }
 
-        for (range, commit_ts) in schema.ranges_to_copy(&self.live_tables) {
-            let txn = self.client.begin_at(commit_ts);
-            let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
-            while let Some(page) = scan.next_page().await.map_err(SqlError::from)? {
-                let logged = |(key, value)| LoggedChange { key, commit_ts: commit_ts.0, value: Some(value) };
-                sink(page.rows.into_iter().map(logged).collect()).await?;
+        for (commit_ts, ranges) in schema.ranges_to_copy(&self.live_tables) {
+            let snapshot = Snapshot::open(&self.client, commit_ts).await?;
+            let logged = |(key, value)| LoggedChange { key, commit_ts: commit_ts.0, value: Some(value) };
+            for range in ranges {
+                let mut rows = snapshot.rows(&range);
+                while let Some(page) = rows.next_page().await? {
+                    sink(page.into_iter().map(logged).collect()).await?;
+                }
             }
         }
 
@@ -160,8 +182,22 @@ impl ChangeLog {
             self.collect_live_tables();
         }
 
+        self.has_logged_names = prepared.is_some();
         self.position = until;
         Ok(())
+    }
+
+    /// Returns the prepared transactions of a step, or `None` if the cluster version keeps them out of the log.
+    async fn prepared_names(&self, until: Timestamp) -> SqlResult<Option<PreparedNames>> {
+        if !are_names_allowed(&self.client).await? {
+            return Ok(None);
+        }
+
+        let mut names = PreparedNames::read(&self.client, self.position, until).await?;
+        if !self.has_logged_names {
+            names.restate(&self.client, until).await?;
+        }
+        Ok(Some(names))
     }
 
     async fn schema_changes(&self, until: Timestamp) -> SqlResult<SchemaChanges> {

@@ -1,8 +1,8 @@
 //! Decides which keys belong to the state of a cluster that a backup restores. Pure logic, without I/O.
 //!
 //! The stores also hold temporary tables, dropped tables and indexes that await deletion, and bulk loads whose DDL has
-//! not committed. The catalog tells them apart from live data. A table of a branch is not live while it has an origin:
-//! reading it would fill it, and its fills are not in the change feed.
+//! not committed. The catalog tells them apart from live data. A branch that was made under cluster version 8 is
+//! missing from backups: its tables are not live while they have an origin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,12 +52,25 @@ pub fn permanent_catalog<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -
     Ok(builder.sort()?)
 }
 
+/// Returns the names of the branches whose rows a backup with this `catalog` lacks. Fails with XX001 if a record does
+/// not decode.
+pub fn missing_branches(catalog: &SortedRun) -> SqlResult<Vec<String>> {
+    let mut names = Vec::new();
+    for (_, record) in catalog.rows().filter(|(key, _)| system_table(key) == Some(DATABASES)) {
+        let database = database::decode(record)?;
+        if database.is_missing_from_backups() {
+            names.push(database.name);
+        }
+    }
+    Ok(names)
+}
+
 /// The key prefixes of one table, or of one database's large objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TableStorage {
     pub id: u64,
     pub indexes: BTreeSet<u32>,
-    /// For a branch: the storage ids of its tables that have an origin.
+    /// For a branch that is missing from backups: the storage ids of its tables that have an origin.
     pub unfilled: Vec<u64>,
 }
 
@@ -75,7 +88,7 @@ impl TableStorage {
     }
 
     fn from_database(database: &Database) -> Self {
-        let origins = database.origin.iter().flat_map(|origin| &origin.tables);
+        let origins = database.origin.iter().filter(|origin| !origin.is_backed_up).flat_map(|origin| &origin.tables);
         let unfilled = origins.map(|table| table.storage_id).collect();
         TableStorage { id: database.large_objects, indexes: BTreeSet::new(), unfilled }
     }
@@ -112,7 +125,7 @@ impl TableStorage {
 pub(super) struct LiveTables {
     /// The index ids of each storage id.
     indexes: BTreeMap<u64, BTreeSet<u32>>,
-    /// The storage ids that have an origin.
+    /// The storage ids that are missing from backups, because they have an origin.
     unfilled: BTreeSet<u64>,
 }
 
@@ -132,7 +145,7 @@ impl LiveTables {
         self.unfilled.extend(&table.unfilled);
     }
 
-    /// Returns whether the table with this storage id has an origin.
+    /// Returns whether the table with this storage id is missing from backups.
     pub(super) fn is_unfilled(&self, storage_id: u64) -> bool {
         self.unfilled.contains(&storage_id)
     }
@@ -169,11 +182,6 @@ impl LiveKeys {
             }
         }
         Ok(live)
-    }
-
-    /// Returns the storage ids of the tables that have an origin.
-    pub(super) fn unfilled_storage(&self) -> impl Iterator<Item = u64> {
-        self.tables.unfilled.iter().copied()
     }
 
     /// Returns `false` for the rows, index entries, statistics and large objects of what the catalog does not have.

@@ -16,9 +16,12 @@
 
 mod change_log;
 mod fork;
+mod job_pause;
 mod live_keys;
+mod prepared;
 mod restore;
 mod schedule;
+mod snapshot;
 mod standby;
 
 use std::time::Duration;
@@ -30,7 +33,7 @@ use catalog::{
     store::{self, dropped},
 };
 use futures::future::BoxFuture;
-use gateway::{Gateway, thread::yield_now};
+use gateway::{Gateway, branches::BACKUP_SERVICE_PREFIX, thread::yield_now};
 use kv::{ScanOptions, SortedRun, SortedRunBuilder, Txn};
 use proto::{
     KeyRange, Timestamp,
@@ -39,23 +42,23 @@ use proto::{
     },
 };
 
+use self::snapshot::Snapshot;
+
 pub use self::{
     change_log::ChangeLog,
     fork::detach_fork,
-    live_keys::{LiveKeys, permanent_catalog},
+    live_keys::{LiveKeys, missing_branches, permanent_catalog},
     restore::{begin_restore, finish_restore, restore_run, split_for_restore},
     schedule::{
         BackupTerm, ScheduleClaim, backup_schedule, check_backup_schedule, claim_backup_schedule, set_backup_schedule,
     },
-    standby::{apply_log_step, promote, set_standby_error, standby_state},
+    standby::{Promotion, apply_log_step, promote, set_standby_error, standby_state},
 };
 
 /// How long a node keeps the snapshot of a backup open without a renewal. Long enough for several failovers.
 pub(crate) const SNAPSHOT_TERM: Duration = Duration::from_secs(120);
 /// Target size of an exported run (a sorted batch of rows). The run ends with the row that reaches this size.
 const RUN_BYTES: usize = 16 << 20;
-/// Bytes read per scan request of a backup. Kept small because sessions on the same thread wait during the read.
-const PAGE_BYTES: u64 = 256 << 10;
 
 /// The description of a backup that has begun: its snapshot, its catalog, and the key ranges to export.
 #[derive(Debug)]
@@ -122,24 +125,41 @@ fn subtract_ranges(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
     remainder
 }
 
-/// Begins a backup: takes a snapshot. Temporary objects, dropped data and the rows of unfilled branches are left
-/// out. Fails with 55000 during a restore.
+/// Fails with 55000 if a backup with this `catalog` would lack the rows of a database.
+fn check_has_all_databases(catalog: &SortedRun) -> SqlResult<()> {
+    let names = missing_branches(catalog)?;
+    if names.is_empty() {
+        return Ok(());
+    }
+
+    let message = format!("the backup would lack these branches, which are not filled yet: {}", names.join(", "));
+    Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail("They were made before the upgrade from release 0.2 was finalized.")
+        .with_hint("Drop them, or wait for their jobs in flaredb.jobs, which begin after flaredb.branch_fill_delay."))
+}
+
+/// Begins a backup: takes a snapshot. Temporary objects and dropped data are left out. Fails with 55000 during a
+/// restore, and while a branch is missing from backups.
 pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
     Box::pin(async move {
         store::sequence::flush_all(gateway.client()).await?;
 
         let txn = gateway.client().begin().await?;
         pin_snapshot(gateway, txn.start_ts());
+        keep_sources_of_branches(gateway, txn.start_ts()).await?;
         store::next_id(&txn).await?;
 
-        let records = catalog_rows(&txn).await?;
+        let mut records = catalog_rows(&txn).await?;
+        if prepared::are_names_allowed(gateway.client()).await? {
+            records.extend(prepared::backup_rows(gateway.client(), &txn).await?);
+        }
         let records = permanent_catalog(records.iter().map(|(key, value)| (&key[..], &value[..])))?;
+        check_has_all_databases(&records)?;
 
         let live_keys = LiveKeys::of(&records)?;
         let mut holes = Vec::from_iter(garbage::notes(&txn).await?.into_iter().map(|note| note.garbage.keys()));
         dropped::visit(&txn, &mut |storage, _| holes.extend(storage.map(garbage::Garbage::keys))).await?;
         holes.retain(|range| !live_keys.contains(&first_index_key(range)));
-        holes.extend(live_keys.unfilled_storage().map(store::rows_of));
         holes.push(store::temporary_storage::rows());
 
         let [statistics, tables, namespaces] = data_ranges();
@@ -161,8 +181,17 @@ pub fn renew_backup(gateway: &Gateway, ts: Timestamp) -> BoxFuture<'_, SqlResult
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         pin_snapshot(gateway, ts);
-        Ok(())
+        keep_sources_of_branches(gateway, ts).await
     })
+}
+
+/// Keeps the sources of the branches at `ts` for [`SNAPSHOT_TERM`], also if they are filled or dropped meanwhile.
+async fn keep_sources_of_branches(gateway: &Gateway, ts: Timestamp) -> SqlResult<()> {
+    let client = gateway.client();
+    if Snapshot::open(client, ts).await?.has_unfilled_branch() {
+        client.set_service_safe_point(&format!("{BACKUP_SERVICE_PREFIX}at-{}", ts.0), ts, SNAPSHOT_TERM).await?;
+    }
+    Ok(())
 }
 
 /// Keeps a snapshot at `ts` open for [`SNAPSHOT_TERM`], which holds garbage collection back.
@@ -183,12 +212,12 @@ pub fn export(
     range: KeyRange,
 ) -> BoxFuture<'_, SqlResult<(SortedRun, Option<Bytes>)>> {
     Box::pin(async move {
-        let txn = gateway.client().begin_at(ts);
-        let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
+        let snapshot = Snapshot::open(gateway.client(), ts).await?;
+        let mut scan = snapshot.rows(&range);
 
         let mut rows = SortedRunBuilder::default();
         while let Some(page) = scan.next_page().await? {
-            for (key, value) in page.rows {
+            for (key, value) in page {
                 if rows.bytes() >= RUN_BYTES {
                     return Ok((rows.sort()?, Some(key)));
                 }

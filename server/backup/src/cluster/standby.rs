@@ -13,11 +13,11 @@
 
 use bytes::Bytes;
 use catalog::{
-    database,
+    CatalogSnapshot, database,
     envelope::versioned,
     error::{SqlError, SqlResult, SqlState},
     store::{
-        self, DATABASES,
+        self, DATABASES, lost_prepared,
         replay::{KeyChange, Replay},
         standby,
     },
@@ -35,10 +35,14 @@ use proto::{
 
 use super::{
     catalog_ranges, data_ranges,
+    job_pause::with_subscription_disabled,
     live_keys::system_table,
     permanent_catalog,
-    restore::{advance_ids, misplaced_keys_error, unfinished_restore, with_subscription_disabled, wrong_state_error},
+    restore::{advance_ids, misplaced_keys_error, unfinished_restore, wrong_state_error},
 };
+
+/// The most prepared transactions that the refusal of a promotion names. It travels in a header of limited size.
+const MAX_LISTED_TRANSACTIONS: usize = 10;
 
 /// Returns the standby's state, or else the time of a restore that has not finished.
 pub fn standby_state(gateway: &Gateway) -> BoxFuture<'_, SqlResult<GetStandbyResponse>> {
@@ -178,17 +182,60 @@ pub fn set_standby_error(gateway: &Gateway, error: String) -> BoxFuture<'_, SqlR
     })
 }
 
-/// Makes the standby writable, unless it is already, and returns its last state. Fails with 55000 if the cluster has
-/// never been a standby, and with 40001 if a step has committed meanwhile.
-pub fn promote(gateway: &Gateway) -> BoxFuture<'_, SqlResult<StandbyState>> {
+/// The outcome of [`promote`].
+#[derive(Debug)]
+pub struct Promotion {
+    /// The standby's last state.
+    pub state: StandbyState,
+    /// Describes each transaction that the source had prepared then, and that nobody has rolled back here since.
+    pub lost_transactions: Vec<String>,
+}
+
+/// Names the prepared transactions of the source, as `txn` sees them.
+async fn lost_transactions(txn: &Txn, cluster: &CatalogSnapshot) -> SqlResult<Vec<String>> {
+    let records = lost_prepared::read(txn).await?;
+    let names = records.into_iter().map(|record| match cluster.database_by_id(record.database) {
+        Some(database) => format!("the prepared transaction '{}' in database {}", record.gid, database.name),
+        None => format!("the prepared transaction '{}'", record.gid),
+    });
+    Ok(names.collect())
+}
+
+/// Fails with 55000 if there are `lost_transactions`, or if the `cluster` lacks the rows of a branch.
+fn check_nothing_is_lost(cluster: &CatalogSnapshot, lost_transactions: &[String]) -> SqlResult<()> {
+    let branches = cluster.databases().filter(|database| database.lacks_source());
+    let mut losses = Vec::from_iter(branches.map(|branch| format!("the unfilled branch {}", branch.name)));
+    losses.extend_from_slice(&lost_transactions[..lost_transactions.len().min(MAX_LISTED_TRANSACTIONS)]);
+    if lost_transactions.len() > MAX_LISTED_TRANSACTIONS {
+        losses.push("the further transactions in pg_prepared_xacts".to_owned());
+    }
+    if losses.is_empty() {
+        return Ok(());
+    }
+
+    Err(wrong_state_error(&format!("the promotion would lose {}", losses.join(", "))).with_hint(
+        "If the source can still run, finish them there, and let its log arrive. To give them up, say --allow-loss.",
+    ))
+}
+
+/// Makes the standby writable, unless it is already.
+///
+/// Fails with 55000 if the cluster has never been a standby, or if it lacks a branch or a prepared transaction of its
+/// source and `allows_loss` is not set. Fails with 40001 if a step has committed meanwhile.
+pub fn promote(gateway: &Gateway, allows_loss: bool) -> BoxFuture<'_, SqlResult<Promotion>> {
     Box::pin(async move {
         let txn = gateway.client().begin().await?;
         let state = require_state(&txn).await?;
+        let cluster = store::load_cluster(&txn).await?;
+        let lost_transactions = lost_transactions(&txn, &cluster).await?;
         if state.is_promoted {
             // The node that has committed the promotion may have failed before it was published.
             let version = store::version(&txn).await?;
             gateway.publish(version.into()).await?;
-            return Ok(state);
+            return Ok(Promotion { state, lost_transactions });
+        }
+        if !allows_loss {
+            check_nothing_is_lost(&cluster, &lost_transactions)?;
         }
 
         advance_ids(gateway, state.next_id).await?;
@@ -197,6 +244,6 @@ pub fn promote(gateway: &Gateway) -> BoxFuture<'_, SqlResult<StandbyState>> {
         tracing::warn!(position = state.position, "this standby is promoted");
 
         gateway.publish(version).await?;
-        Ok(state)
+        Ok(Promotion { state, lost_transactions })
     })
 }

@@ -31,6 +31,7 @@
 //!   table 43 storage owners storage id u64     → database ‖ table's oid
 //!   table 47 configuration  0 u32              → what ALTER SYSTEM sets  see `configuration`
 //!   table 49 xid issuers    store ‖ gateway                              see `xid_issuers`
+//!   table 51 lost prepared transactions                                  see `lost_prepared`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -46,6 +47,7 @@ pub mod garbage;
 pub mod ids;
 pub mod journal;
 mod loading;
+pub mod lost_prepared;
 pub mod past;
 pub mod placement_notes;
 pub mod prepared;
@@ -60,13 +62,17 @@ pub mod xid_issuers;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv::{Client, CommitOptions, CommitTsFloor, Txn};
+use pg::collation::DatabaseLocale;
 use proto::{
     KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, index_prefix},
 };
 
 use crate::{
+    CatalogSnapshot,
+    database::Database,
     descriptor::record,
+    envelope::versioned,
     error::{SqlError, SqlResult, SqlState},
     role::records::RoleKey,
     table_locks::{
@@ -126,8 +132,9 @@ const STORAGE_OWNERS: u64 = 43;
 const STANDBY_MARK: u64 = 44;
 const CONFIGURATION: u64 = 47;
 const XID_ISSUERS: u64 = 49;
+const LOST_PREPARED: u64 = 51;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
-pub const BACKED_UP: [u64; 13] = [
+pub const BACKED_UP: [u64; 14] = [
     DESCRIPTORS,
     NAMES,
     COUNTERS,
@@ -141,6 +148,7 @@ pub const BACKED_UP: [u64; 13] = [
     ROLE_MENTIONS,
     STORAGE_OWNERS,
     CONFIGURATION,
+    LOST_PREPARED,
 ];
 
 /// The id of the stored counter that holds the catalog version.
@@ -224,8 +232,9 @@ pub async fn commit(txn: &Txn) -> Result<Timestamp, kv::Error> {
     txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await
 }
 
-/// Creates the counters of a new cluster. If several gateways race, one succeeds and the others find them present.
-pub async fn bootstrap(client: &Client, counters: ids::InitialCounters) -> SqlResult<()> {
+/// Creates the counters of a new cluster, and gives its built-in databases `locale`. If several gateways race, one
+/// succeeds and the others find its values present.
+pub async fn bootstrap(client: &Client, counters: ids::InitialCounters, locale: &DatabaseLocale) -> SqlResult<()> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
         if counter(&txn, CATALOG_VERSION).await?.is_some() {
@@ -235,6 +244,13 @@ pub async fn bootstrap(client: &Client, counters: ids::InitialCounters) -> SqlRe
         txn.insert(id_key(COUNTERS, CATALOG_VERSION), 1u64.to_be_bytes().to_vec())?;
         txn.insert(id_key(COUNTERS, NEXT_ID), counters.oid.to_be_bytes().to_vec())?;
         txn.insert(id_key(COUNTERS, NEXT_STORAGE_ID), counters.storage_id.to_be_bytes().to_vec())?;
+        if *locale != DatabaseLocale::default() {
+            for database in CatalogSnapshot::default().databases() {
+                let database = Database { locale: locale.stored(), ..database };
+                txn.put(id_key(DATABASES, database.id), versioned(&database))?;
+            }
+        }
+
         match commit(&txn).await {
             Ok(_) => return Ok(()),
             Err(e) if e.is_retryable() || matches!(e, kv::Error::AlreadyExists { .. }) => {}

@@ -3,7 +3,7 @@
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    store::prepared,
+    store::{lost_prepared, prepared},
     system_table::{SystemTable, text},
     types::Datum,
 };
@@ -12,13 +12,18 @@ use proto::wire::TableUse;
 
 use super::sessions::timestamp_datum;
 
-/// Adds a row for each transaction that waits for COMMIT PREPARED or ROLLBACK PREPARED.
+/// Adds a row for each transaction that waits for COMMIT PREPARED or ROLLBACK PREPARED. The lost ones are among
+/// them, so that a transaction manager's recovery learns of the loss.
 pub(super) async fn add_rows(rows: &mut SystemTable, client: &kv::Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
-    for record in prepared::read_all(client).await? {
-        if client.prepared_state(&record.txn()).await? != PreparedState::Prepared {
-            continue;
+    let txn = client.begin().await?;
+    let mut waiting = lost_prepared::read(&txn).await?;
+    for record in prepared::read(&txn).await? {
+        if client.prepared_state(&record.txn()).await? == PreparedState::Prepared {
+            waiting.push(record);
         }
+    }
 
+    for record in waiting {
         let database = catalog.database_by_id(record.database).cloned();
         rows.push(&[
             ("transaction", text((record.xid as u32).to_string())),

@@ -12,7 +12,7 @@ use catalog::{
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use kv::{ScanOptions, Txn};
-use proto::{Timestamp, keyspace::TOAST_INDEX};
+use proto::{Timestamp, keyspace::TOAST_INDEX, version::Feature};
 
 use super::{DatabaseCopy, TableCopy};
 
@@ -95,7 +95,9 @@ impl DatabaseCopy<'_> {
         let mut branch = Database { locale: self.source.database.locale.clone(), ..self.new_database.clone() };
         if !tables.is_empty() {
             let created_ts = self.txn.start_ts().0;
-            let origin = BranchOrigin { ts: ts.0, created_ts, tables, is_elsewhere: false };
+            // The version that this node knows may lag behind a finalized upgrade.
+            let is_backed_up = self.gateway.client().pd().cluster_version().await?.allows(Feature::BackedUpBranches);
+            let origin = BranchOrigin { ts: ts.0, created_ts, tables, is_elsewhere: false, is_backed_up };
             self.gateway.begin_branch(self.txn, &branch, &origin).await?;
             branch.origin = Some(Box::new(origin));
         }

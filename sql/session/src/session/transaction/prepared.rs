@@ -39,7 +39,12 @@ const MAX_GID_BYTES: usize = 199;
 /// The error ends the session. JDBC takes a later 42704 on the connection that prepared the branch for a rollback too,
 /// although the first attempt may have committed it.
 fn finish_error(error: SqlError) -> SqlError {
-    let refusals = [SqlState::UNDEFINED_OBJECT, SqlState::INSUFFICIENT_PRIVILEGE, SqlState::FEATURE_NOT_SUPPORTED];
+    let refusals = [
+        SqlState::UNDEFINED_OBJECT,
+        SqlState::INSUFFICIENT_PRIVILEGE,
+        SqlState::FEATURE_NOT_SUPPORTED,
+        SqlState::TRANSACTION_ROLLBACK,
+    ];
     if refusals.contains(&error.sqlstate) {
         return error;
     }
@@ -225,11 +230,12 @@ impl Session {
     }
 
     /// Runs COMMIT PREPARED or ROLLBACK PREPARED, and returns its command tag. Fails with 42501 unless the user has
-    /// prepared the transaction or is a superuser, with 0A000 in another database, and with a fatal 08007 if it must be
-    /// repeated.
+    /// prepared the transaction or is a superuser, with 0A000 in another database, with 25006 on a standby, and with a
+    /// fatal 08007 if it must be repeated.
     pub(super) async fn finish_prepared(&mut self, gid: &str, commits: bool) -> SqlResult<&'static str> {
         let tag = if commits { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
         self.transaction.prevent_in_transaction_block(tag, &self.backend)?;
+        self.gateway.check_not_standby(tag)?;
 
         let catalog = self.snapshot();
         let database = self.backend.database.id;
@@ -239,7 +245,8 @@ impl Session {
             if record.owner != user && !is_superuser {
                 return Err(denied("permission denied to finish prepared transaction"));
             }
-            if record.database != database {
+            // A lost transaction does not keep its database from being dropped.
+            if record.database != database && catalog.database_by_id(record.database).is_some() {
                 let message = "prepared transaction belongs to another database";
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }

@@ -209,7 +209,7 @@ impl Session {
         if is_unfilled && self.gateway.client().room_for_copies().await.is_ok_and(|bytes| bytes == 0) {
             let message = format!("the disks have no room to fill the branch \"{name}\"");
             let warning = SqlError::notice(Severity::Warning, SqlState::DISK_FULL, message)
-                .with_detail("It can be read and written, but backups and standbys lack it until it is filled.")
+                .with_detail("It can be read and written, but more slowly until it is filled.")
                 .with_hint("flaredb.jobs shows the filling, and what it waits for.");
             self.outbox.add_notice(warning);
         }
