@@ -11,8 +11,9 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use catalog::store::ids::InitialCounters;
+use catalog::{CatalogSnapshot, store::ids::InitialCounters};
 use clap::Args;
+use pg::collation::DatabaseLocale;
 use platform::{DEFAULT_LISTEN, key_source::KeySource, tls::TlsFiles};
 use proto::{
     placement::is_label_word,
@@ -77,6 +78,10 @@ pub struct StartOptions {
     /// The maximum number of sessions; more are refused with SQLSTATE 53300 [default: 1000]
     #[arg(long, value_name = "N")]
     pub max_connections: Option<usize>,
+    /// The locale of a new cluster, such as en_US.UTF-8: that of its built-in databases, and of each database that names
+    /// none. Give every founder the same; a cluster that exists keeps its own [default: text sorts by its bytes]
+    #[arg(long, value_name = "NAME", value_parser = parse_locale)]
+    pub locale: Option<DatabaseLocale>,
     /// For testing upgrades: makes the node behave like a build that supports these cluster versions.
     #[arg(long, value_name = "MIN-MAX", hide = true)]
     pub cluster_versions: Option<String>,
@@ -185,6 +190,14 @@ fn parse_label(text: &str) -> anyhow::Result<(String, String)> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
+/// Parses `--locale`, which is LC_COLLATE and LC_CTYPE at once, as for `initdb`.
+fn parse_locale(name: &str) -> anyhow::Result<DatabaseLocale> {
+    let locale = DatabaseLocale { collate: name.to_owned(), ctype: name.to_owned(), ..DatabaseLocale::default() };
+    let is_valid = !name.is_empty() && locale.check("postgres").is_ok();
+    ensure!(is_valid, "expected a locale of the C library with the encoding UTF-8, such as en_US.UTF-8");
+    Ok(locale)
+}
+
 fn parse_cpus(text: &str) -> anyhow::Result<f64> {
     let cpus = text.trim().parse::<f64>().ok().filter(|cpus| (0.01..=4096.0).contains(cpus));
     cpus.context("expected a number of cores between 0.01 and 4096, such as 0.5")
@@ -263,6 +276,8 @@ pub struct NodeSettings {
     pub max_connections: usize,
     /// The number of regions for user tables that a new cluster starts with.
     pub user_regions: u32,
+    /// The locale that a new cluster starts with, if the flag names one.
+    pub locale: Option<DatabaseLocale>,
     /// What PD must know of the node to place replicas.
     pub placement: Placement,
     /// The settings of the cluster that the node's flags name. The cluster may have other values.
@@ -292,6 +307,18 @@ impl NodeSettings {
             gateway::login::Trust::NodeUser
         } else {
             gateway::login::Trust::Nobody
+        }
+    }
+
+    /// Logs a warning if `--locale` is not the locale of the cluster. That may have come from a backup, so it is no error.
+    pub fn warn_of_another_locale(&self, cluster: &CatalogSnapshot) {
+        let stored = cluster.database_locale(catalog::database::FIRST);
+        if let Some(flag) = self.locale.as_ref().filter(|flag| **flag != stored) {
+            tracing::warn!(
+                flag = flag.collate,
+                cluster = stored.collate,
+                "--locale is ignored: the cluster has another"
+            );
         }
     }
 
@@ -410,6 +437,7 @@ impl StartOptions {
             join: self.join.unwrap_or_default(),
             max_connections,
             user_regions,
+            locale: self.locale,
             placement: Placement::from_options(self.placement)?,
             security: Security::from_options(self.insecure.unwrap_or(false), self.certs_dir, self.security)?,
             memory: self.memory.unwrap_or_default(),

@@ -300,6 +300,7 @@ impl Server {
             spill: self.query_engines.1.clone(),
             background: background::runtime(pg::stack::THREAD_STACK_BYTES).ok(),
             initial_counters: self.settings.placement.initial_counters,
+            initial_locale: self.settings.locale.clone(),
         });
 
         let sql_node = SqlNode::new(Arc::clone(&gateway), Some(Arc::new(crate::publishers::Publishers)));
@@ -308,6 +309,7 @@ impl Server {
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
         }
         self.detach_if_forked(&gateway).await;
+        self.settings.warn_of_another_locale(&gateway.known_catalog());
 
         let settings = &self.settings;
         gateway.set_client_access(gateway::config::ClientAccess {

@@ -53,6 +53,7 @@ impl Port {
             spill: Default::default(),
             background: None,
             initial_counters: catalog::store::ids::InitialCounters::OLD,
+            initial_locale: None,
         };
         let port = Self::open_on(node, config).await;
         local.service.serve_gateway(port.sql_listener.gateway().expect("it has started").clone());

@@ -25,6 +25,8 @@ pub struct GatewayConfig {
     pub background: Option<tokio::runtime::Handle>,
     /// The values at which the counters start, if this gateway is the first of its cluster.
     pub initial_counters: InitialCounters,
+    /// The locale of the built-in databases, if this gateway is the first of its cluster. `None` for the default.
+    pub initial_locale: Option<pg::collation::DatabaseLocale>,
 }
 
 impl GatewayConfig {

@@ -231,7 +231,8 @@ impl Gateway {
     pub fn start(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let id = self.config.pd.alloc_ids(1).await?;
-            store::bootstrap(&self.config.client, self.config.initial_counters).await?;
+            let locale = self.config.initial_locale.clone().unwrap_or_default();
+            store::bootstrap(&self.config.client, self.config.initial_counters, &locale).await?;
 
             let GatewayConfig { client, pd, clock, .. } = self.config.clone();
             let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.injected_bug).await?);

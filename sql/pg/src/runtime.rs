@@ -18,6 +18,7 @@ use crate::{
     functions::{
         call_scope::{CallScope, TransitionRows},
         jsonb_index::Operand,
+        native::numbers::currency,
         overrides::{self, CallEnvironment},
         trigger_call::TriggerCall,
     },
@@ -323,7 +324,9 @@ impl<'a> Runtime<'a> {
     /// Fails with 0A000 if one of a function's settings (`name=value`) needs a session and there is none.
     pub fn check_function_settings(&self, config: &[String]) -> Result<()> {
         let mut settings = config.iter().filter_map(|setting| setting.split_once('='));
-        match settings.find(|(name, _)| VALUE_SETTINGS.contains(name) && self.host.statements().is_none()) {
+        let needs_session =
+            |(name, value): &(&str, &str)| VALUE_SETTINGS.contains(name) || currency::changes_symbol(self, name, value);
+        match settings.find(|setting| needs_session(setting) && self.host.statements().is_none()) {
             Some((name, _)) => {
                 Err(not_yet(&format!("a function with SET {name} in an index, a constraint or a domain")))
             }

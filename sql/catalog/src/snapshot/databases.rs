@@ -11,7 +11,7 @@ use crate::{
     shared_map::SharedMap,
 };
 
-/// All databases. A built-in one has a stored record only once it is altered.
+/// All databases. A built-in one has a stored record only if the cluster began with a locale, or once it is altered.
 #[derive(Clone, Debug)]
 pub(crate) struct Databases {
     by_id: SharedMap<u32, Arc<Database>>,

@@ -143,6 +143,7 @@ impl Application for Gateways {
             let config = GatewayConfig {
                 background: None,
                 initial_counters: InitialCounters::OLD,
+                initial_locale: None,
                 client: node.client(),
                 pd: Arc::new(node.pd_client()),
                 clock: Arc::new(clock),

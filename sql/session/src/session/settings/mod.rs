@@ -71,8 +71,8 @@ enum SettingKind {
     AnyOf(&'static [&'static str]),
     /// Only the default value is supported. Setting another one fails with 0A000.
     DefaultOnly,
-    /// A name of the locale "C". Setting another locale fails with 0A000.
-    CLocale,
+    /// A name of the locale "C" or `en_US`. Setting another locale fails with 0A000.
+    Locale,
     /// An integer within these bounds.
     Integer(i32, i32),
     /// A duration with an optional unit; the default unit is milliseconds.
@@ -203,9 +203,9 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     define_setting("timezone_abbreviations", "Default", SettingKind::DefaultOnly, false),
     define_setting("xmlbinary", "base64", SettingKind::OneOf(&["base64", "hex"]), false),
     define_setting("gin_fuzzy_search_limit", "0", SettingKind::DefaultOnly, false),
-    define_setting("lc_monetary", "C", SettingKind::CLocale, false),
-    define_setting("lc_numeric", "C", SettingKind::CLocale, false),
-    define_setting("lc_time", "C", SettingKind::CLocale, false),
+    define_setting("lc_monetary", "C", SettingKind::Locale, false),
+    define_setting("lc_numeric", "C", SettingKind::Locale, false),
+    define_setting("lc_time", "C", SettingKind::Locale, false),
     define_setting(READ_REPLICA_CHOICE_SETTING, "leader", SettingKind::OneOf(&["leader", "nearest"]), false),
     define_setting(COLUMNAR_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
     define_setting(DISTRIBUTED_EXECUTION_SETTING, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
@@ -334,7 +334,7 @@ const READ_REPLICA_CHOICE_SETTING: &str = "flaredb.read_from";
 const COLUMNAR_SETTING: &str = "flaredb.columnar";
 pub(crate) const DISTRIBUTED_EXECUTION_SETTING: &str = "flaredb.distribute";
 /// The settings that analysis and constant folding read, beside the search path and the user.
-const PARSE_ANALYSIS_SETTING_NAMES: [&str; 9] = [
+const PARSE_ANALYSIS_SETTING_NAMES: [&str; 10] = [
     pg::backslashes::SETTING,
     "TimeZone",
     "DateStyle",
@@ -342,6 +342,7 @@ const PARSE_ANALYSIS_SETTING_NAMES: [&str; 9] = [
     TEXT_SEARCH_CONFIG_SETTING,
     "bytea_output",
     "extra_float_digits",
+    "lc_monetary",
     "xmlbinary",
     "xmloption",
 ];
@@ -1006,12 +1007,12 @@ impl Settings {
         threshold <= MESSAGE_LEVELS.iter().position(|level| *level == severity_name)
     }
 
-    /// Copies the custom settings (those with a dot, like `app.user`) and those of XML into `format`, so that functions
-    /// without access to the session can read them.
+    /// Copies the custom settings (those with a dot, like `app.user`) and a few built-in ones into `format`, so that
+    /// functions without access to the session can read them.
     fn expose_custom_settings_to_functions(&mut self) {
         self.counted.set_custom(&self.values.custom);
         let mut all = self.values.custom.clone();
-        let exposed = [pg::backslashes::SETTING, "xmlbinary", "xmloption"]
+        let exposed = [pg::backslashes::SETTING, "lc_monetary", "xmlbinary", "xmloption"]
             .map(|name| (&BUILTIN_SETTINGS[POSITIONS[name]], &self.values.builtin[POSITIONS[name]]));
         let changed = exposed.into_iter().filter(|(row, value)| row.default != value.as_str());
         all.extend(changed.map(|(row, value)| (row.name.to_owned(), value.clone())));
@@ -1104,7 +1105,9 @@ impl Settings {
             "DateStyle" => self.format.date_format = parse_date_style(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH_CONFIG_SETTING => self.format.text_search = value.into(),
-            pg::backslashes::SETTING | "xmlbinary" | "xmloption" => self.expose_custom_settings_to_functions(),
+            pg::backslashes::SETTING | "lc_monetary" | "xmlbinary" | "xmloption" => {
+                self.expose_custom_settings_to_functions()
+            }
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
             steering::PLAN_ADVICE_SETTING => self.steering.set_advice(Advice::parse(value).unwrap_or_default()),
@@ -1133,8 +1136,8 @@ impl Settings {
                     "tables declared WITH OIDS are not supported",
                 ));
             }
-            SettingKind::CLocale if ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value) => value.to_owned(),
-            SettingKind::DefaultOnly | SettingKind::CLocale => {
+            SettingKind::Locale if values::is_supported_locale(value) => value.to_owned(),
+            SettingKind::DefaultOnly | SettingKind::Locale => {
                 let is_same = |on| parse_bool(row.default) == Some(on);
                 if !value.eq_ignore_ascii_case(row.default) && !parse_bool(value).is_some_and(is_same) {
                     return Err(SqlError::unsupported(format!("{} = {value}", row.name)));

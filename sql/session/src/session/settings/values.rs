@@ -21,6 +21,13 @@ pub(crate) fn unknown_setting_error(name: &str) -> SqlError {
     SqlError::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
 }
 
+/// Returns whether `name` is the C library's for a locale whose numbers, amounts and dates FlareDB writes as PostgreSQL
+/// does. That library ignores the case and the dashes of the encoding.
+pub(super) fn is_supported_locale(name: &str) -> bool {
+    let Some((locale, encoding)) = name.split_once('.') else { return matches!(name, "C" | "POSIX" | "en_US") };
+    matches!(locale, "C" | "en_US") && encoding.replace('-', "").eq_ignore_ascii_case("utf8")
+}
+
 /// Returns whether `name` consists of two or more identifiers with dots between them.
 pub(crate) fn is_custom_name(name: &str) -> bool {
     let is_word = |part: &str| {

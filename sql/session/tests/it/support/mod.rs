@@ -57,6 +57,7 @@ pub fn config(local: &kv::local::LocalKv) -> GatewayConfig {
         spill: Default::default(),
         background: None,
         initial_counters: InitialCounters::OLD,
+        initial_locale: None,
     }
 }
 

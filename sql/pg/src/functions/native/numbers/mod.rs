@@ -1,6 +1,7 @@
 //! Numbers, dates and times.
 
 mod arithmetic;
+pub(crate) mod currency;
 mod powers;
 mod scaled;
 mod zones;
@@ -36,7 +37,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     // The states of aggregates are short arrays.
     Entry::cost(
         Cost::Linear(2),
-        "float4_accum float8_accum float8_combine float8_to_char float8_avg float8_var_pop float8_var_samp
+        "float4_accum float8_accum float8_combine float8_avg float8_var_pop float8_var_samp
          float8_stddev_pop float8_stddev_samp float8_regr_accum float8_regr_combine float8_regr_sxx float8_regr_syy
          float8_regr_sxy float8_regr_avgx float8_regr_avgy float8_regr_r2 float8_regr_slope float8_regr_intercept
          float8_covar_pop float8_covar_samp float8_corr int2_avg_accum int4_avg_accum int8_avg int8inc_any",
@@ -73,9 +74,13 @@ pub(super) const ENTRIES: &[Entry] = &[
     // Templates
     Entry::cost(
         Cost::Estimated(template_cost),
-        "timestamptz_to_char numeric_to_char int4_to_char int8_to_char float4_to_char interval_to_char
-         timestamp_to_char numeric_to_number to_timestamp to_date",
+        "timestamptz_to_char interval_to_char timestamp_to_char numeric_to_number to_timestamp to_date",
     ),
+    Entry::own("numeric_to_char", currency::to_char::<1772>).costing(Cost::Estimated(template_cost)),
+    Entry::own("int4_to_char", currency::to_char::<1773>).costing(Cost::Estimated(template_cost)),
+    Entry::own("int8_to_char", currency::to_char::<1774>).costing(Cost::Estimated(template_cost)),
+    Entry::own("float4_to_char", currency::to_char::<1775>).costing(Cost::Estimated(template_cost)),
+    Entry::own("float8_to_char", currency::to_char::<1776>).costing(Cost::Estimated(template_cost)),
     // Dates and times. An error repeats the name of a unit.
     Entry::cost(
         Cost::Linear(3),
