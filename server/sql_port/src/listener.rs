@@ -23,7 +23,7 @@ use platform::{
     clock::{SystemClock, Tasks, panic_message, thread_cpu_time},
     descriptors::Descriptors,
     preauth_limit::{PreauthListener, PreauthPermit},
-    tls::{self, Tls},
+    tls::{self, POSTGRESQL, Tls},
 };
 use prometheus::{Histogram, HistogramOpts};
 use raftstore::driver::{become_worker, cease_to_be_worker};
@@ -50,9 +50,6 @@ use super::{
 /// The most unauthenticated connections that are allowed beyond the session limit. They let a client send a CancelRequest,
 /// or receive an error, while all sessions are taken.
 const EXTRA_PREAUTH_CONNECTIONS: usize = 256;
-
-/// The ALPN name of PostgreSQL's protocol.
-const PROTOCOL: &[u8] = b"postgresql";
 
 /// How long shutdown waits for a client to read its final error message.
 const CLOSING_GRACE: Duration = Duration::from_secs(5);
@@ -342,10 +339,10 @@ impl SqlListener {
 
         let Some(tls) = &self.config.tls else { return Ok(()) };
         let accepted =
-            timeout_at(deadline, client_info.permit.unless_evicted(Box::pin(tls.accept(stream, PROTOCOL)))).await??;
+            timeout_at(deadline, client_info.permit.unless_evicted(Box::pin(tls.accept(stream, POSTGRESQL)))).await??;
         // Direct TLS requires ALPN. It prevents cross-protocol attacks, in which a TLS connection meant for another
         // service is redirected to this port.
-        if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
+        if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(POSTGRESQL) {
             return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
         }
 

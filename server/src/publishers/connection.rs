@@ -37,6 +37,8 @@ pub(super) struct ReplicationConnection {
     received_bytes: u64,
     /// The major version that the server has reported.
     pub version: u32,
+    /// What the user must be told if the connection has fallen back to plain text.
+    pub plain_text_warning: Option<String>,
     /// Whether a stream of START_REPLICATION is running, rather than a COPY TO.
     is_streaming: bool,
     /// Counts the socket among the node's connections to publishers.
@@ -73,6 +75,7 @@ impl ReplicationConnection {
             input: BytesMut::new(),
             received_bytes: 0,
             version: 0,
+            plain_text_warning: None,
             is_streaming: false,
             descriptor_permit: None,
         }
@@ -146,6 +149,10 @@ impl ReplicationConnection {
 impl Connection for ReplicationConnection {
     fn server_version(&self) -> u32 {
         self.version
+    }
+
+    fn plain_text_warning(&self) -> Option<&str> {
+        self.plain_text_warning.as_deref()
     }
 
     fn received_bytes(&self) -> u64 {

@@ -27,6 +27,7 @@ use tokio_rustls::{
     TlsConnector,
     rustls::{ClientConfig, pki_types::ServerName},
 };
+use tools::postgres_client::plain_text_warning;
 
 use super::{
     connection::{ReplicationConnection, Socket, server_error},
@@ -121,12 +122,21 @@ impl HostCandidate<'_> {
     async fn connect(&self, tls: &Arc<ClientConfig>) -> SqlResult<ReplicationConnection> {
         let mode = self.config.get_ssl_mode();
         let mut has_tls = false;
+        let mut tls_failure = None;
         let mut connection = match self.log_in((mode != SslMode::Disable).then_some(tls), &mut has_tls).await {
             Err(error) if has_tls && mode == SslMode::Prefer => {
+                has_tls = false;
+                tls_failure = Some(error.message.clone());
                 self.log_in(None, &mut has_tls).await.map_err(|_| error)?
             }
             outcome => outcome?,
         };
+        if mode == SslMode::Prefer
+            && !has_tls
+            && let Host::Tcp(name) = self.host
+        {
+            connection.plain_text_warning = plain_text_warning(name, tls_failure.as_deref());
+        }
 
         let (expected, reason) = match self.config.get_target_session_attrs() {
             TargetSessionAttrs::ReadWrite => ("off", "session is read-only"),

@@ -40,7 +40,8 @@ impl Connector for Publishers {
     }
 
     async fn connect(&self, connection_string: &str, application_name: &str) -> SqlResult<Box<dyn Connection>> {
-        let options = ConnectionString::parse(connection_string).map_err(connection_failure)?;
+        let mut options = ConnectionString::parse(connection_string).map_err(connection_failure)?;
+        options.add_tls_variables();
         let mut config = options.config().map_err(connection_failure)?;
         let tls = options.tls().map_err(connection_failure)?;
         if config.get_application_name().is_none() {
@@ -50,6 +51,9 @@ impl Connector for Publishers {
         let permit = claim_descriptor()?;
         let mut connection = login::connect(&config, tls).await?;
         connection.descriptor_permit = Some(permit);
+        if let Some(warning) = &connection.plain_text_warning {
+            tracing::warn!(subscription = application_name, "{warning}");
+        }
         Ok(Box::new(connection))
     }
 }

@@ -5,8 +5,12 @@
 
 pub mod authority;
 pub mod certificate;
+pub mod chain;
 pub mod pem;
 mod refusals;
+mod signature;
+mod sql_clients;
+pub mod sql_servers;
 
 use std::{
     fs, io,
@@ -25,20 +29,22 @@ use tokio_rustls::{
         self, ClientConfig, RootCertStore, ServerConfig,
         crypto::{CryptoProvider, ring},
         pki_types::{CertificateDer, PrivateKeyDer, ServerName},
-        server::WebPkiClientVerifier,
+        server::{WebPkiClientVerifier, danger::ClientCertVerifier},
         sign::{CertifiedKey, SingleCertAndKey},
     },
     server,
 };
 use x509_parser::{oid_registry, x509::X509Version};
 
-use self::certificate::Subject;
+use self::{certificate::Subject, chain::Authorities, sql_clients::SqlClientVerifier};
 
 /// The first byte that a TLS client sends (the record type "handshake"). It tells TLS from plaintext, because no
 /// plaintext protocol of a node begins with it.
 pub const HANDSHAKE: u8 = 0x16;
 /// The ALPN name of gRPC's HTTP/2.
 pub const GRPC: &[u8] = b"h2";
+/// The ALPN name of PostgreSQL's protocol.
+pub const POSTGRESQL: &[u8] = b"postgresql";
 
 /// The paths of the PEM files of one TLS identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,6 +89,8 @@ pub struct Tls {
 #[derive(Debug)]
 struct LoadedConfig {
     server: ServerConfig,
+    /// Like `server`, but it also takes client certificates of X.509 version 1.
+    sql_server: ServerConfig,
     client: Arc<ClientConfig>,
     channel_binding: ScramServerAuth,
     chain: Vec<CertificateDer<'static>>,
@@ -134,7 +142,7 @@ impl Tls {
         protocol: &[u8],
     ) -> io::Result<AcceptedConnection<S>> {
         let loaded = self.current();
-        let mut config = loaded.server.clone();
+        let mut config = if protocol == POSTGRESQL { loaded.sql_server.clone() } else { loaded.server.clone() };
         config.alpn_protocols = vec![protocol.to_vec()];
         let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
 
@@ -266,15 +274,28 @@ pub fn certified_key(
     Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }
 
+fn server_config(
+    verifier: Arc<dyn ClientCertVerifier>,
+    identity: Arc<SingleCertAndKey>,
+) -> Result<ServerConfig, rustls::Error> {
+    let builder = ServerConfig::builder_with_provider(crypto_provider()).with_safe_default_protocol_versions()?;
+    let mut server = builder.with_client_cert_verifier(verifier).with_cert_resolver(identity);
+    // Disable TLS session resumption, because a session could be resumed after its client certificate has expired.
+    server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+    server.send_tls13_tickets = 0;
+    Ok(server)
+}
+
 fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, TlsError> {
     let chain = pem::certificates(certificate)?;
     let secret = pem::private_key(key)?;
     let provider = crypto_provider();
 
+    let trusted = ca.as_deref().map(pem::certificates).transpose()?.unwrap_or_default();
     let mut roots = RootCertStore::empty();
     let mut verifier = WebPkiClientVerifier::no_client_auth();
     if let Some(ca) = ca {
-        let (_, damaged) = roots.add_parsable_certificates(pem::certificates(ca)?);
+        let (_, damaged) = roots.add_parsable_certificates(trusted.iter().cloned());
         if damaged > 0 {
             tracing::warn!(file = %ca.display(), damaged, "certificates that are damaged are left out");
         }
@@ -287,12 +308,12 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     let unfit_pair = |error| TlsError::Pair(certificate.clone(), key.clone(), error);
     let identity = certified_key(chain.clone(), secret, &provider).map_err(unfit_pair)?;
     let unfit = |error: rustls::Error| unfit_pair(error.into());
-    let server =
-        ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().map_err(unfit)?;
-    let mut server = server.with_client_cert_verifier(verifier).with_cert_resolver(identity.clone());
-    // Disable TLS session resumption, because a session could be resumed after its client certificate has expired.
-    server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
-    server.send_tls13_tickets = 0;
+    let server = server_config(verifier.clone(), identity.clone()).map_err(unfit)?;
+
+    let algorithms = provider.signature_verification_algorithms;
+    let authorities = Authorities { roots: trusted, revocation_lists: Vec::new(), algorithms };
+    let sql_verifier = Arc::new(SqlClientVerifier { version_3: verifier, authorities });
+    let sql_server = server_config(sql_verifier, identity.clone()).map_err(unfit)?;
 
     let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(unfit)?;
     let mut client = client.with_root_certificates(roots.clone()).with_client_cert_resolver(identity);
@@ -304,7 +325,7 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     } else if let Err(error) = binding.configure_certificate(pem::read(certificate)?.as_bytes()) {
         tracing::info!(%error, "SCRAM-SHA-256-PLUS is not offered with this certificate");
     }
-    Ok(LoadedConfig { server, client: Arc::new(client), channel_binding: binding, chain, roots })
+    Ok(LoadedConfig { server, sql_server, client: Arc::new(client), channel_binding: binding, chain, roots })
 }
 
 /// Returns the cryptography of all TLS connections.

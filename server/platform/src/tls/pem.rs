@@ -1,9 +1,9 @@
-//! Reads certificates and private keys from PEM files (RFC 7468), as editors, shells and `cat` leave them.
+//! Reads certificates, revocation lists and private keys from PEM files (RFC 7468), as editors, shells and `cat` leave them.
 
 use std::{fs, io, path::Path};
 
 use tokio_rustls::rustls::pki_types::{
-    CertificateDer, PrivateKeyDer,
+    CertificateDer, CertificateRevocationListDer, PrivateKeyDer,
     pem::{Error, PemObject},
 };
 use zeroize::Zeroizing;
@@ -32,9 +32,18 @@ pub fn read(path: &Path) -> Result<Zeroizing<String>, TlsError> {
 
 /// Returns the certificates of a file, which must have at least one.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    all_of_kind(path, "certificate")
+}
+
+/// Returns the revocation lists of a file, which must have at least one.
+pub fn revocation_lists(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+    all_of_kind(path, "revocation list")
+}
+
+fn all_of_kind<T: PemObject>(path: &Path, kind: &'static str) -> Result<Vec<T>, TlsError> {
     let text = read(path)?;
-    let refusal = |error| unreadable(path, "certificate", &text, &error);
-    let all = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().map_err(refusal)?;
+    let refusal = |error| unreadable(path, kind, &text, &error);
+    let all = T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().map_err(refusal)?;
     if all.is_empty() {
         return Err(refusal(Error::NoItemsFound));
     }

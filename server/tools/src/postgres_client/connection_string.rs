@@ -28,14 +28,17 @@ const DRIVER_KEYWORDS: [&str; 16] = [
 ];
 /// The keywords that this module implements or translates. The text is always UTF-8, whatever `client_encoding` says,
 /// and `replication` is up to the caller.
-const OWN_KEYWORDS: [&str; 13] = [
+const OWN_KEYWORDS: [&str; 16] = [
     "sslmode",
     "sslrootcert",
     "sslcert",
     "sslkey",
+    "sslcertmode",
+    "sslcrl",
     "sslsni",
     "sslcompression",
     "ssl_min_protocol_version",
+    "ssl_max_protocol_version",
     "gssencmode",
     "keepalives_count",
     "tcp_user_timeout",
@@ -44,14 +47,11 @@ const OWN_KEYWORDS: [&str; 13] = [
     "replication",
 ];
 /// libpq's other keywords. A string may have them, but cannot be used to connect.
-const UNSUPPORTED_KEYWORDS: [&str; 12] = [
+const UNSUPPORTED_KEYWORDS: [&str; 9] = [
     "passfile",
     "service",
     "sslpassword",
-    "sslcrl",
     "sslcrldir",
-    "sslcertmode",
-    "ssl_max_protocol_version",
     "requirepeer",
     "require_auth",
     "krbsrvname",

@@ -4,6 +4,7 @@
 //! the server's certificate and client certificates.
 
 mod connection_string;
+mod plain_text;
 mod tls;
 
 use std::{error::Error as _, future::poll_fn, io};
@@ -16,7 +17,8 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-pub use self::connection_string::ConnectionString;
+use self::plain_text::WatchedTls;
+pub use self::{connection_string::ConnectionString, plain_text::plain_text_warning};
 
 /// Connects to the server that a connection string or URI names; see [`ConnectionString::connect`].
 pub async fn connect(conninfo: &str) -> anyhow::Result<Client> {
@@ -32,7 +34,7 @@ fn can_retry_without_tls(error: &tokio_postgres::Error) -> bool {
 
 impl ConnectionString {
     /// Connects, and serves the connection in a task of the current tokio runtime until the client is dropped. If the
-    /// server refuses, the error is a [`tokio_postgres::Error`].
+    /// server refuses, the error is a [`tokio_postgres::Error`]. A fallback to plain text prints a warning.
     pub async fn connect(&self) -> anyhow::Result<Client> {
         self.connect_with_notices(drop).await
     }
@@ -43,13 +45,23 @@ impl ConnectionString {
         mut on_notice: impl FnMut(DbError) + Send + 'static,
     ) -> anyhow::Result<Client> {
         let mut config = self.config()?;
-        let tls = MakeRustlsConnect::new((*self.tls()?).clone());
+        let prefers_tls = config.get_ssl_mode() == SslMode::Prefer;
+        let tls = WatchedTls::new(MakeRustlsConnect::new((*self.tls()?).clone()));
+
+        let mut tls_failure = None;
         let (client, mut connection) = match config.connect(tls.clone()).await {
-            Err(error) if config.get_ssl_mode() == SslMode::Prefer && can_retry_without_tls(&error) => {
-                config.ssl_mode(SslMode::Disable).connect(tls).await.map_err(|_| error)?
+            Err(error) if prefers_tls && can_retry_without_tls(&error) => {
+                tls_failure = error.source().map(ToString::to_string);
+                config.ssl_mode(SslMode::Disable).connect(tls.clone()).await.map_err(|_| error)?
             }
             outcome => outcome?,
         };
+        if prefers_tls
+            && let Some(host) = tls.plain_host()
+            && let Some(warning) = plain_text_warning(&host, tls_failure.as_deref())
+        {
+            plain_text::print_once(warning);
+        }
 
         Tasks::default().run("connection to PostgreSQL", async move {
             // An error of the connection also fails the client's calls, which report it.

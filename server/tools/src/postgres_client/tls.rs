@@ -1,24 +1,36 @@
-//! The TLS options of a connection string (PostgreSQL manual, 34.19).
+//! The TLS options of a connection string, with libpq's variables and default files (PostgreSQL manual, 32.19).
 
 use std::{path::PathBuf, sync::Arc};
 
 use anyhow::{Context, bail, ensure};
-use platform::tls::{certified_key, pem};
+use platform::tls::{certified_key, chain::Authorities, pem, sql_servers::SqlServerVerifier};
 use tokio_rustls::rustls::{
-    self, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-    client::{
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_cert_signed_by_trust_anchor, verify_server_name,
-    },
-    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime},
-    server::ParsedCertificate,
+    ClientConfig, SupportedProtocolVersion,
+    crypto::{CryptoProvider, WebPkiSupportedAlgorithms},
+    sign::SingleCertAndKey,
+    version::{TLS12, TLS13},
 };
 
 use super::ConnectionString;
 
 /// The value of `sslrootcert` that selects the operating system's authorities.
 const SYSTEM_ROOTS: &str = "system";
+
+/// libpq's environment variables about TLS, and the options whose defaults they set.
+const VARIABLES: [(&str, &str); 12] = [
+    ("PGSSLMODE", "sslmode"),
+    ("PGSSLROOTCERT", "sslrootcert"),
+    ("PGSSLCERT", "sslcert"),
+    ("PGSSLKEY", "sslkey"),
+    ("PGSSLCERTMODE", "sslcertmode"),
+    ("PGSSLCRL", "sslcrl"),
+    ("PGSSLCRLDIR", "sslcrldir"),
+    ("PGSSLSNI", "sslsni"),
+    ("PGSSLNEGOTIATION", "sslnegotiation"),
+    ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version"),
+    ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version"),
+    ("PGCHANNELBINDING", "channel_binding"),
+];
 
 /// The values of `sslmode`, weakest first. `allow` counts as `prefer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,63 +53,18 @@ impl SslMode {
     }
 }
 
-/// Checks as much of a server's certificate as `sslmode` asks for.
-#[derive(Debug)]
-struct Verifier {
-    /// The trusted certificates, also as a store; `None` if any certificate is accepted.
-    roots: Option<(Vec<CertificateDer<'static>>, RootCertStore)>,
-    checks_host: bool,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        if let Some((roots, store)) = &self.roots {
-            let parsed = ParsedCertificate::try_from(end_entity)?;
-            // A self-signed certificate is usually marked as an authority, which rustls refuses at the end of a chain.
-            if !roots.iter().any(|root| root[..] == end_entity[..]) {
-                verify_server_cert_signed_by_trust_anchor(&parsed, store, intermediates, now, self.algorithms.all)?;
-            }
-            if self.checks_host {
-                verify_server_name(&parsed, server_name)?;
+impl ConnectionString {
+    /// Gives each TLS option that is not set the value of its variable in this process, such as `PGSSLMODE`.
+    pub fn add_tls_variables(&mut self) {
+        for (variable, keyword) in VARIABLES {
+            if self.get(keyword).is_none() {
+                self.set(keyword, std::env::var(variable).unwrap_or_default());
             }
         }
-        Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
-}
-
-impl ConnectionString {
     pub(super) fn ssl_mode(&self) -> anyhow::Result<SslMode> {
-        Ok(match self.get("sslmode") {
+        let mode = match self.get("sslmode") {
             None if self.get("sslrootcert") == Some(SYSTEM_ROOTS) => SslMode::VerifyFull,
             None | Some("allow" | "prefer") => SslMode::Prefer,
             Some("disable") => SslMode::Disable,
@@ -105,56 +72,94 @@ impl ConnectionString {
             Some("verify-ca") => SslMode::VerifyCa,
             Some("verify-full") => SslMode::VerifyFull,
             Some(_) => bail!("invalid value for option `sslmode`"),
-        })
+        };
+        let is_weak = self.get("sslrootcert") == Some(SYSTEM_ROOTS) && mode != SslMode::VerifyFull;
+        ensure!(!is_weak, "sslrootcert=system needs sslmode=verify-full");
+
+        // libpq ignores the mode for a Unix socket.
+        let has_only_sockets = self.get("host").is_some_and(|hosts| hosts.split(',').all(|host| host.starts_with('/')));
+        Ok(if has_only_sockets && self.get("hostaddr").is_none() { SslMode::Disable } else { mode })
     }
 
     /// Returns the file that an option names, or else libpq's default file in `~/.postgresql` if that exists.
     fn file_option(&self, keyword: &str, default: &str) -> Option<PathBuf> {
-        let at_home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".postgresql").join(default));
+        let at_home = || Some(std::env::home_dir()?.join(".postgresql").join(default));
         self.get(keyword).map(PathBuf::from).or_else(|| at_home().filter(|path| path.exists()))
     }
 
-    /// Returns the certificates that the server's must be signed by. As in libpq, `require` verifies if there are any.
-    fn root_certificates(&self, mode: SslMode) -> anyhow::Result<Option<Vec<CertificateDer<'static>>>> {
-        if self.get("sslrootcert") == Some(SYSTEM_ROOTS) {
-            ensure!(mode == SslMode::VerifyFull, "sslrootcert=system needs sslmode=verify-full");
-            return Ok(Some(rustls_native_certs::load_native_certs().certs));
+    /// Returns who must vouch for the server. As in libpq, `require` verifies if there is a file of authorities. `prefer`
+    /// does not, because after a refusal it would go on in plain text.
+    fn authorities(&self, mode: SslMode, algorithms: WebPkiSupportedAlgorithms) -> anyhow::Result<Option<Authorities>> {
+        if mode < SslMode::Require {
+            return Ok(None);
         }
-        let file = self.file_option("sslrootcert", "root.crt").filter(|_| mode >= SslMode::Require);
-        ensure!(file.is_some() || mode < SslMode::VerifyCa, "sslmode=verify-ca and verify-full need sslrootcert");
-        Ok(file.as_deref().map(pem::certificates).transpose()?)
+        if self.get("sslrootcert") == Some(SYSTEM_ROOTS) {
+            let roots = rustls_native_certs::load_native_certs().certs;
+            let lists = self.get("sslcrl").map(|path| pem::revocation_lists(path.as_ref())).transpose()?;
+            return Ok(Some(Authorities { roots, revocation_lists: lists.unwrap_or_default(), algorithms }));
+        }
+
+        let Some(file) = self.file_option("sslrootcert", "root.crt") else {
+            ensure!(
+                mode == SslMode::Require,
+                "sslmode=verify-ca and verify-full need sslrootcert, or ~/.postgresql/root.crt"
+            );
+            return Ok(None);
+        };
+        let roots = pem::certificates(&file)?;
+        let lists = self.file_option("sslcrl", "root.crl").map(|path| pem::revocation_lists(&path)).transpose()?;
+        Ok(Some(Authorities { roots, revocation_lists: lists.unwrap_or_default(), algorithms }))
     }
 
-    /// Returns the TLS configuration. Reads the files of `sslrootcert`, `sslcert` and `sslkey`.
+    /// Returns the client's certificate with its key. As in libpq, there is none if the certificate's file is missing.
+    fn identity(&self, mode: SslMode, provider: &CryptoProvider) -> anyhow::Result<Option<Arc<SingleCertAndKey>>> {
+        let is_wanted = match self.get("sslcertmode") {
+            None | Some("allow") => mode != SslMode::Disable,
+            Some("disable") => false,
+            Some(_) => bail!("the option `sslcertmode` supports only allow and disable"),
+        };
+        let certificate = self.file_option("sslcert", "postgresql.crt");
+        let Some(certificate) = certificate.filter(|path| is_wanted && !matches!(path.try_exists(), Ok(false))) else {
+            return Ok(None);
+        };
+
+        let key = self.file_option("sslkey", "postgresql.key").context("sslcert needs sslkey")?;
+        certified_key(pem::certificates(&certificate)?, pem::private_key(&key)?, provider).map(Some)
+    }
+
+    fn protocol_versions(&self) -> anyhow::Result<Vec<&'static SupportedProtocolVersion>> {
+        let minor_version = |keyword: &str, default: usize| {
+            let Some(name) = self.get(keyword) else { return Ok(default) };
+            let mut names = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"].into_iter();
+            let minor = names.position(|known| known.eq_ignore_ascii_case(name));
+            minor.with_context(|| format!("invalid value for option `{keyword}`"))
+        };
+        let allowed = minor_version("ssl_min_protocol_version", 2)?..=minor_version("ssl_max_protocol_version", 3)?;
+
+        let versions = [(2, &TLS12), (3, &TLS13)].into_iter().filter(|(minor, _)| allowed.contains(minor));
+        let versions = Vec::from_iter(versions.map(|(_, version)| version));
+        ensure!(!versions.is_empty(), "ssl_max_protocol_version allows neither TLSv1.2 nor TLSv1.3");
+        Ok(versions)
+    }
+
+    /// Returns the TLS configuration. Reads the files of `sslrootcert`, `sslcrl`, `sslcert` and `sslkey`.
     pub fn tls(&self) -> anyhow::Result<Arc<ClientConfig>> {
         let mode = self.ssl_mode()?;
         let provider = platform::tls::crypto_provider();
-        let roots = self.root_certificates(mode)?.map(|roots| {
-            let mut store = RootCertStore::empty();
-            store.add_parsable_certificates(roots.iter().cloned());
-            (roots, store)
-        });
         let algorithms = provider.signature_verification_algorithms;
-        let verifier = Verifier { roots, checks_host: mode == SslMode::VerifyFull, algorithms };
+        let authorities = self.authorities(mode, algorithms)?;
+        let verifier = SqlServerVerifier { authorities, checks_host: mode == SslMode::VerifyFull, algorithms };
 
         let builder = ClientConfig::builder_with_provider(provider.clone());
-        let builder = match self.get("ssl_min_protocol_version") {
-            Some("TLSv1.3") => builder.with_protocol_versions(&[&rustls::version::TLS13])?,
-            _ => builder.with_safe_default_protocol_versions()?,
-        };
+        let builder = builder.with_protocol_versions(&self.protocol_versions()?)?;
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-
-        let mut config = match self.file_option("sslcert", "postgresql.crt").filter(|_| mode != SslMode::Disable) {
+        let mut config = match self.identity(mode, &provider)? {
+            Some(identity) => builder.with_client_cert_resolver(identity),
             None => builder.with_no_client_auth(),
-            Some(certificate) => {
-                let path = self.file_option("sslkey", "postgresql.key").context("sslcert needs sslkey")?;
-                let identity = certified_key(pem::certificates(&certificate)?, pem::private_key(&path)?, &provider)?;
-                builder.with_client_cert_resolver(identity)
-            }
         };
 
         config.enable_sni = self.get("sslsni") != Some("0");
-        config.alpn_protocols = vec![b"postgresql".to_vec()];
+        config.alpn_protocols = vec![platform::tls::POSTGRESQL.to_vec()];
         Ok(Arc::new(config))
     }
 }

@@ -10,8 +10,7 @@ use crate::Lsn;
 
 /// How long a worker waits for the publisher to end the sender of the former worker.
 const TERMINATION_WAIT_MS: u32 = 2000;
-/// How long PostgreSQL may take to answer a request for a keepalive: its `wal_receiver_timeout`. While it decodes a
-/// large transaction, it reads requests only every 30 s.
+/// The least time that PostgreSQL gets to answer a request for a keepalive: its own `wal_receiver_timeout`.
 const POSTGRES_REPLY_LIMIT: Duration = Duration::from_secs(60);
 /// The same for FlareDB, which answers at once. Another node takes over the slot of one that is silent for this long.
 const FLAREDB_REPLY_LIMIT: Duration = Duration::from_secs(4);
@@ -50,6 +49,8 @@ pub trait Connector: Send + Sync {
 pub trait Connection: Send {
     /// Returns the major version that the server has reported.
     fn server_version(&self) -> u32;
+    /// Returns what the user must be told if the connection has fallen back to plain text.
+    fn plain_text_warning(&self) -> Option<&str>;
     /// Returns the number of bytes that have arrived so far, including those of an incomplete message.
     fn received_bytes(&self) -> u64;
     /// Sends a Query message, and returns the rows of its answer. If the answer is a COPY, returns when that begins.
@@ -122,7 +123,19 @@ impl Publisher {
     pub async fn reply_limit(&mut self) -> SqlResult<Duration> {
         let rows = self.query("SELECT pg_catalog.version()", "receive the version of the publisher").await?;
         let is_flaredb = rows.iter().any(|row| field_text(row, 0).contains("FlareDB"));
-        Ok(if is_flaredb { FLAREDB_REPLY_LIMIT } else { POSTGRES_REPLY_LIMIT })
+        if is_flaredb {
+            return Ok(FLAREDB_REPLY_LIMIT);
+        }
+
+        // While PostgreSQL passes over changes that are not published, it reads requests only after half of this
+        // timeout, and never if there is none. It is not shortened, because a worker that applies a change is silent.
+        let sql = "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'wal_sender_timeout'";
+        let rows = self.query(sql, "receive wal_sender_timeout of the publisher").await?;
+        Ok(match rows.first().and_then(|row| field_text(row, 0).parse().ok()) {
+            None => POSTGRES_REPLY_LIMIT,
+            Some(0) => Duration::MAX,
+            Some(milliseconds) => Duration::from_millis(milliseconds).max(POSTGRES_REPLY_LIMIT),
+        })
     }
 
     /// Returns those of `publications` that do not exist.
@@ -290,6 +303,43 @@ mod tests {
     fn statement(rows: &[[&str; 5]], has_generated_columns: bool) -> SqlResult<String> {
         let rows = Vec::from_iter(rows.iter().map(|row| row.map(|text| Some(text.to_owned())).to_vec()));
         copy_statement("s", "t", &rows, has_generated_columns).map(|(sql, _)| sql)
+    }
+
+    /// A PostgreSQL with this `wal_sender_timeout`, in milliseconds.
+    struct Postgres(&'static str);
+
+    #[async_trait]
+    impl Connection for Postgres {
+        fn server_version(&self) -> u32 {
+            18
+        }
+        fn plain_text_warning(&self) -> Option<&str> {
+            None
+        }
+        fn received_bytes(&self) -> u64 {
+            0
+        }
+        async fn query(&mut self, sql: &str) -> SqlResult<Vec<TextRow>> {
+            let value = if sql.contains("wal_sender_timeout") { self.0 } else { "PostgreSQL 18.6" };
+            Ok(vec![vec![Some(value.to_owned())]])
+        }
+        async fn receive(&mut self) -> SqlResult<Option<Vec<Bytes>>> {
+            Ok(None)
+        }
+        async fn send(&mut self, _: Bytes) -> SqlResult<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_publisher_may_be_silent_for_as_long_as_its_timeout_lets_it() {
+        let limit = |timeout| {
+            let mut publisher = Publisher { connection: Box::new(Postgres(timeout)) };
+            futures::FutureExt::now_or_never(publisher.reply_limit()).unwrap().unwrap()
+        };
+        assert_eq!(limit("1000"), Duration::from_secs(60));
+        assert_eq!(limit("300000"), Duration::from_secs(300));
+        assert_eq!(limit("0"), Duration::MAX);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 mod first_password;
 mod hangup;
+mod libpq_certificates;
+mod locale;
 mod port_secret;
 mod saved_files;
 mod settings;
@@ -33,11 +35,12 @@ struct Process {
 impl Process {
     /// Runs `flaredb` in `dir`, with `arguments` split at spaces.
     fn spawn(dir: &Path, arguments: &str) -> Process {
+        Process::spawn_command(Command::new(binary()).args(arguments.split(' ')).current_dir(dir))
+    }
+
+    fn spawn_command(command: &mut Command) -> Process {
         let outputs = tempfile::tempdir().unwrap();
         let file = |name| File::create(outputs.path().join(name)).unwrap();
-
-        let mut command = Command::new(binary());
-        command.args(arguments.split(' ')).current_dir(dir);
         command.stdin(Stdio::null()).stdout(file("stdout")).stderr(file("stderr"));
         Process { child: command.spawn().unwrap(), outputs }
     }
@@ -45,12 +48,16 @@ impl Process {
     /// Like `spawn`, and waits until the process has printed how to connect.
     async fn start(dir: &Path, arguments: &str) -> Process {
         let process = Process::spawn(dir, arguments);
+        process.wait_until_ready().await;
+        process
+    }
+
+    async fn wait_until_ready(&self) {
         wait::until("the ready line is printed", READY_LIMIT, || async {
-            ensure!(process.stdout().contains("-U postgres"), "{}", process.stderr());
+            ensure!(self.stdout().contains("-U postgres"), "{}", self.stderr());
             Ok(())
         })
         .await;
-        process
     }
 
     fn stdout(&self) -> String {

@@ -156,7 +156,13 @@ impl SubscriptionCommand<'_> {
     async fn connect_publisher(&mut self, subscription: &Subscription) -> SqlResult<Publisher> {
         let connector = self.session.node.publishers().cloned();
         let guard = self.session.guard();
-        guard.run(Publisher::connect(connector.as_deref(), &subscription.connection, &self.statement.name)).await
+        let connecting = Publisher::connect(connector.as_deref(), &subscription.connection, &self.statement.name);
+        let publisher = guard.run(connecting).await?;
+
+        if let Some(warning) = publisher.connection.plain_text_warning() {
+            self.session.outbox.add_notice(notice(Severity::Warning, warning));
+        }
+        Ok(publisher)
     }
 
     /// Runs a statement that asks the publisher for its tables, and that may create the subscription's slot.
