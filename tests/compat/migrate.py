@@ -1,20 +1,26 @@
 """`flaredb migrate` moves databases from PostgreSQL while they are in use.
 
-    ./dev compat migrate [shop] [objects] [extensions] [failures] [--orders 20000] [--nodes 3] [--postgres-bin FOLDER]
+    ./dev compat migrate [PART...] [--orders 20000] [--nodes 3] [--postgres-bin FOLDER]
 
 shop        the shop of bench/workloads moves under pgbench's load, by one command; psql then compares all tables
 objects     what replication does not carry, or would do twice: tables without a key, large objects, triggers and others
+pauses      writers that pause for 10 s, override read-only and prepare transactions lose no acknowledged commit
+settings    with 20 settings changed at the source, 100 queries give the same output; money of another scale is refused
 extensions  pg_cron and PostGIS, if the source has them, while a node of the cluster is down
 failures    the command and its node are killed; a refused schema, DDL at the source, a conflict and a difference
 """
 
 import argparse
 import contextlib
+import itertools
+import os
 import pathlib
 import random
 import re
+import shutil
 import subprocess
 import tempfile
+import threading
 import time
 
 from tests.harness.checks import Checks, wait_for
@@ -24,6 +30,8 @@ SHOP = pathlib.Path(__file__).resolve().parents[2] / "bench/workloads/shop"
 PATIENCE_SECONDS = 900
 # For how long the load goes on after the cluster has begun to follow.
 FOLLOW_SECONDS = 5
+# For how long the writers of the part `pauses` rest between their bursts.
+PAUSE_SECONDS = 10
 
 
 def without_maintain(acl):
@@ -80,6 +88,48 @@ OBJECT_QUERIES = [
     f"SELECT {without_maintain('relacl')} FROM pg_class WHERE relname = 'keyless'",
     "INSERT INTO events VALUES (3) RETURNING id",
     "SELECT max(id), count(*) FROM log",
+]
+
+# The changed settings. Each statement is at another level: the server, all roles, the database, a role.
+SERVER_SETTINGS = {
+    "TimeZone": "'America/Chicago'",
+    "DateStyle": "'SQL, DMY'",
+    "IntervalStyle": "iso_8601",
+    "default_transaction_isolation": "serializable",
+    "extra_float_digits": "-2",
+    "bytea_output": "escape",
+    "default_text_search_config": "'pg_catalog.german'",
+    "search_path": "shop, public",
+    "array_nulls": "off",
+    "default_transaction_deferrable": "on",
+    "standard_conforming_strings": "off",
+    "escape_string_warning": "off",
+    "xmlbinary": "hex",
+    "xmloption": "document",
+    "statement_timeout": "'77s'",
+    "work_mem": "'9MB'",
+}
+STORED_SETTINGS = {
+    "lock_timeout": "ALTER ROLE ALL SET lock_timeout = '33s'",
+    "app.region": "ALTER ROLE ALL SET app.region = north",
+    "deadlock_timeout": "ALTER DATABASE settings SET deadlock_timeout = '4s'",
+    "idle_in_transaction_session_timeout": "ALTER ROLE postgres SET idle_in_transaction_session_timeout = '1h'",
+}
+SAMPLES = """
+CREATE SCHEMA shop;
+CREATE TABLE shop.sample (id int PRIMARY KEY, at timestamptz, span interval, ratio float8, data bytea, words text, items text[], page xml, price money);
+INSERT INTO shop.sample SELECT n, '2026-03-04 20:00-06'::timestamptz + n * interval '41 days', n * interval '1 day 90 minutes', n / 7.0,
+    convert_to('é' || n, 'UTF8'), 'Die Häuser ' || n, ARRAY[NULL, 'NULL', n::text], XMLPARSE(CONTENT 'a<b/>'), n * 1500 FROM generate_series(1, 4) n"""
+SAMPLE_EXPRESSIONS = [
+    *["at", "at::date", "date_trunc('day', at)", "extract(hour FROM at)", "to_json(at)", "'01/02/2026'::date + id"],
+    *["span", "ratio", "ratio::float4", "data", "xmlelement(name a, data)", "to_tsvector(words)", "items", "page"],
+    *[
+        "at::timetz",
+        "ts_lexize('german_stem', words), to_tsquery('Häuser')",
+        r"length('a\tb') + id",
+        "quote_ident(id::text || 'a'), quote_ident('a')",
+    ],
+    *["price, price::numeric", "current_setting('transaction_isolation'), current_schemas(false)"],
 ]
 
 
@@ -223,10 +273,101 @@ def shop(migration, options):
         )
     migration.checks.say(f"complete {time.monotonic() - stopped:.1f} s after the last write")
     migration.check_result()
+    migration.run("--abort makes the source writable", ["--abort"], True, "takes writes again")
     audited = "UPDATE product SET price = 1 WHERE id = 1; SELECT max(id) FROM audit"
     migration.check_same(
         "triggers and identities go on", [audited, "INSERT INTO orders (customer_id, total) VALUES (1, 1) RETURNING id"]
     )
+
+
+def pauses(migration, _):
+    migration.source("CREATE TABLE sale (id int PRIMARY KEY); CREATE TABLE keyless (id int)")
+    styles = [
+        "INSERT INTO sale VALUES ({0})",
+        "BEGIN READ WRITE; INSERT INTO keyless VALUES ({0}); COMMIT",
+        "BEGIN READ WRITE; INSERT INTO sale VALUES ({0}); PREPARE TRANSACTION 'p{0}';\nCOMMIT PREPARED 'p{0}'",
+    ]
+    numbers = itertools.count(1)
+    acknowledged, refused = set(), set()
+    stop = threading.Event()
+
+    def write(style):
+        """Writes in bursts. One session lasts until it fails, so it is connected during the pauses."""
+        command = ["psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1", "-U", "postgres", "-d", "pauses"]
+        command += ["-p", str(migration.postgres.sql_port())]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
+        while not stop.is_set():
+            with subprocess.Popen(command, text=True, **pipes) as session:
+                for count in itertools.count(1):
+                    number = next(numbers)
+                    print(f"{style.format(number)};\n\\echo done", file=session.stdin, flush=True)
+                    if session.stdout.readline() != "done\n":
+                        refused.add(number)
+                        break
+                    acknowledged.add(number)
+                    if stop.wait(PAUSE_SECONDS - time.time() % PAUSE_SECONDS if count % 20 == 0 else 0):
+                        break
+            stop.wait(0.2)
+
+    writers = [threading.Thread(target=write, args=(style,)) for style in styles]
+    for writer in writers:
+        writer.start()
+    try:
+        migration.run("the cut-over completes in a pause", ["--cut-over"], True, "is read-only", "is complete")
+        before = len(refused)
+        time.sleep(2 * PAUSE_SECONDS)
+    finally:
+        stop.set()
+        for writer in writers:
+            writer.join()
+
+    moved = set(map(int, migration.target("TABLE sale UNION ALL TABLE keyless").split()))
+    lost = sorted(acknowledged - moved)
+    migration.checks.holds(
+        f"none of {len(acknowledged)} acknowledged commits is lost", acknowledged and not lost, lost[:9] or ""
+    )
+    migration.checks.holds("the writers are refused after the cut-over", len(refused) > before + len(styles))
+    migration.run("--abort makes the source writable", ["--abort"], True, "takes writes again")
+    migration.source("INSERT INTO sale VALUES (0)")
+
+
+def money_of_another_scale(migration):
+    if "LOCPATH" not in os.environ:
+        migration.checks.say("the machine cannot compile the locale ja_JP, so yen are not tried")
+        return
+    migration.postgres.sql("ALTER SYSTEM SET lc_monetary = 'ja_JP.UTF-8'")
+    migration.postgres.crash()
+    migration.run("yen are refused", ["--skip-refused"], False, "lc_monetary", "money has 0 decimal places")
+    migration.postgres.sql("ALTER SYSTEM RESET lc_monetary")
+
+
+def settings(migration, _):
+    migration.source(SAMPLES)
+    money_of_another_scale(migration)
+    for name, value in SERVER_SETTINGS.items():
+        migration.postgres.sql(f"ALTER SYSTEM SET {name} = {value}")
+    migration.source("; ".join(STORED_SETTINGS.values()))
+    has_idle_slots = migration.source("SELECT 1 FROM pg_settings WHERE name = 'idle_replication_slot_timeout'")
+    limits = ["idle_replication_slot_timeout"] if has_idle_slots else []
+    for name in limits:
+        migration.postgres.sql(f"ALTER SYSTEM SET {name} = '1h'")
+    migration.postgres.crash()
+
+    named = ["work_mem", "array_nulls"]
+    advice = [f"Set {name}" for name in limits]
+    migration.run("the report names what is not copied", ["--check"], False, *named, *advice)
+    migration.run("the cut-over completes", ["--cut-over", "--skip-refused"], True, "is complete")
+    queries = [
+        f"SELECT {expression} FROM sample WHERE id = {n}" for expression in SAMPLE_EXPRESSIONS for n in range(1, 5)
+    ]
+    queries += [f"SHOW {name}" for name in [*SERVER_SETTINGS, *STORED_SETTINGS] if name not in named]
+    queries += ["SELECT xml_is_well_formed('a')", "SELECT to_char(1234.5, 'L9G999D9')"]
+    migration.check_same(f"{len(queries)} queries give the same output", queries)
+
+    migration.postgres.sql("ALTER ROLE ALL RESET ALL; ALTER ROLE postgres RESET ALL")
+    for name in [*SERVER_SETTINGS, *limits]:
+        migration.postgres.sql(f"ALTER SYSTEM RESET {name}")
+    migration.postgres.crash()
 
 
 def objects(migration, _):
@@ -239,18 +380,19 @@ def objects(migration, _):
     migration.checks.holds("the report leaves nothing behind", "objects" not in left and "migrate" not in left)
     migration.run("the cluster catches up", [], True, "has caught up")
     migration.source(OBJECT_WRITES)
-    for write in ["lo_put(4711, 1, float8send(random()))", "nextval('log_id_seq')"]:
-        with (
-            migration.load([f"SELECT {write}"], "--rate", "200", "-c", "1"),
-            migration.started("--cut-over") as process,
-        ):
-            wait_for(
-                "the command waits",
-                PATIENCE_SECONDS,
-                lambda: migration.log.read_text().count("following:") > 4 or process.poll() is not None,
-            )
-            migration.checks.holds(f"{write} holds the cut-over back", process.poll() is None)
+    with (
+        migration.load(["SELECT lo_put(4711, 1, float8send(random()))"], "--rate", "200", "-c", "1"),
+        migration.started("--cut-over") as process,
+    ):
+        wait_for(
+            "the command waits",
+            PATIENCE_SECONDS,
+            lambda: migration.log.read_text().count("following:") > 4 or process.poll() is not None,
+        )
+        migration.checks.holds("a written large object holds the cut-over back", process.poll() is None)
+    migration.source("SELECT nextval('log_id_seq')")
     migration.run("the cut-over completes", ["--cut-over"], True, "tables are equal", "objects_reader NOLOGIN CREATEDB")
+    migration.run("--abort makes the source writable", ["--abort"], True, "takes writes again")
     migration.check_result()
     migration.check_same("the other objects are equal", OBJECT_QUERIES)
     migration.run("another run changes nothing", ["--cut-over"], True, "is complete")
@@ -403,8 +545,15 @@ def failures(migration, options):
     migration.check_result()
 
 
+def compile_yen_locale(folder):
+    """Gives the programs that start from now on the locale ja_JP.UTF-8, if the machine has its source."""
+    if shutil.which("localedef") and pathlib.Path("/usr/share/i18n/locales/ja_JP").exists():
+        subprocess.run(["localedef", "-i", "ja_JP", "-f", "UTF-8", folder / "ja_JP.UTF-8"], check=True)
+        os.environ["LOCPATH"] = str(folder)
+
+
 def main():
-    parts = {part.__name__: part for part in (shop, objects, extensions, failures)}
+    parts = {part.__name__: part for part in (shop, objects, pauses, settings, extensions, failures)}
     parser = argparse.ArgumentParser(
         prog="./dev compat migrate", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -420,6 +569,8 @@ def main():
     with tempfile.TemporaryDirectory(prefix="flaredb-migrate-") as name:
         folder = pathlib.Path(name)
         folder.chmod(0o755)
+        if "settings" in options.parts:
+            compile_yen_locale(folder)
         postgres = Postgres(folder / "postgres", standbys=0)
         postgres.bin = options.postgres_bin or system_bin()
         with postgres, FlareDB(folder / "flaredb", pinned=False, count=options.nodes) as cluster:

@@ -1,6 +1,9 @@
 //! Connects a command to a running cluster, and diagnoses a wrong `--endpoint` or a TLS mismatch.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::Context;
 use clap::Args;
@@ -54,6 +57,11 @@ pub fn describe_status(status: Status) -> anyhow::Error {
 }
 
 impl EndpointOptions {
+    /// Returns the options for `endpoint`, with the default certificate of `certs_dir`.
+    pub(crate) fn new(endpoint: String, certs_dir: Option<&Path>) -> Self {
+        EndpointOptions { endpoint, certs_dir: certs_dir.map(Path::to_owned), cert_name: None }
+    }
+
     /// Returns the channel factory, with the command's certificate if `--certs-dir` is given. Otherwise each
     /// connection finds the secret of its node.
     pub fn channels(&self) -> anyhow::Result<Channels> {

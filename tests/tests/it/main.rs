@@ -20,6 +20,7 @@ mod kept_memory;
 mod large;
 mod memory;
 mod metrics;
+mod migrate;
 mod migrations;
 mod observability;
 mod observed;

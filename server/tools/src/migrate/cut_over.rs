@@ -1,7 +1,8 @@
 //! The cut-over: copies what the subscription does not carry, and compares all tables.
 //!
-//! It takes no lock at the source, so it cannot stop a late write. It notices one instead: with the subscription
-//! disabled, every change of a published table stays in the slot. Everything else is read once more at the end.
+//! The [fence](super::fence) is up by now. It cannot keep a client that asks for `READ WRITE` from sequences and large
+//! objects, so those are read once more at the end. A change of a published table would stay in the slot, because the
+//! subscription is disabled.
 
 use std::pin::pin;
 

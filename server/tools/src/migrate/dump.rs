@@ -10,15 +10,17 @@ use anyhow::{Context, bail, ensure};
 use platform::clock::on_thread;
 
 use super::{
+    fence,
     script::{self, Statement},
     servers::{SourceDatabase, digest},
+    state,
 };
 
 /// The folders in which packages install each major version of PostgreSQL into a subfolder: Debian's, Red Hat's and
 /// Homebrew's.
 const INSTALLATION_FOLDERS: [&str; 3] = ["/usr/lib/postgresql", "/usr", "/opt/homebrew/opt"];
 
-/// The source's schema, without its publications and subscriptions.
+/// The source's schema, without its publications and subscriptions, and without a fence.
 pub(super) struct SchemaDump(pub Vec<Statement>);
 
 impl SchemaDump {
@@ -72,13 +74,37 @@ impl PgDump {
 
     /// Dumps the schema.
     pub async fn schema(&self, source: &SourceDatabase) -> anyhow::Result<SchemaDump> {
+        let mut statements = self.run(source, &["--no-publications", "--no-subscriptions"]).await?;
+        statements.retain(|statement| !statement.sql.contains(fence::NAME_PREFIX));
+        Ok(SchemaDump(statements))
+    }
+
+    /// Returns the statements that create the users' publications and subscriptions. The latter are disabled.
+    pub async fn replication_objects(&self, source: &SourceDatabase) -> anyhow::Result<Vec<Statement>> {
+        let is_wanted = |statement: &Statement| {
+            let verbs = ["CREATE ", "ALTER ", "COMMENT ON "];
+            let rest = verbs.iter().find_map(|verb| statement.sql.strip_prefix(verb)).unwrap_or_default();
+            (rest.starts_with("PUBLICATION ") || rest.starts_with("SUBSCRIPTION "))
+                && !rest.contains(state::NAME_PREFIX)
+        };
+
+        let mut statements = self.run(source, &[]).await?;
+        statements.retain(is_wanted);
+        for Statement { summary, .. } in &mut statements {
+            // A connection string may have a password.
+            summary.truncate(summary.find(" CONNECTION '").unwrap_or(summary.len()));
+        }
+        Ok(statements)
+    }
+
+    async fn run(&self, source: &SourceDatabase, flags: &[&str]) -> anyhow::Result<Vec<Statement>> {
         let mut command = Command::new(&self.0);
         let mut connection = source.connection.clone();
         // Other users of the machine can read a program's arguments, but not its environment.
         if let Some(password) = connection.remove("password") {
             command.env("PGPASSWORD", password);
         }
-        command.args(["--schema-only", "--no-publications", "--no-subscriptions", "--no-tablespaces", "--no-password"]);
+        command.args(["--schema-only", "--no-tablespaces", "--no-password"]).args(flags);
         if super::older_source::has_keyword_names(source).await? {
             command.arg("--quote-all-identifiers");
         }
@@ -87,7 +113,7 @@ impl PgDump {
         let output = on_thread(move || command.output()).await.context("starting pg_dump")?;
         ensure!(output.status.success(), "pg_dump has failed: {}", String::from_utf8_lossy(&output.stderr).trim_end());
         let text = String::from_utf8(output.stdout).context("the source's schema is not valid UTF-8")?;
-        Ok(SchemaDump(script::split_statements(&text)))
+        Ok(script::split_statements(&text))
     }
 }
 

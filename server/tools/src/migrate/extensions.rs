@@ -34,8 +34,12 @@ pub(super) async fn added_rows(source: &SourceDatabase) -> anyhow::Result<Vec<St
     Ok(descriptions)
 }
 
-/// Returns what the user must do about the jobs of `pg_cron`.
-pub(super) async fn cron_remarks(source: &SourceDatabase, cluster: &ClusterConnection) -> anyhow::Result<Vec<String>> {
+/// Returns what the user must do about the jobs of `pg_cron`. With `has_settings`, its settings are moved too.
+pub(super) async fn cron_remarks(
+    source: &SourceDatabase,
+    cluster: &ClusterConnection,
+    has_settings: bool,
+) -> anyhow::Result<Vec<String>> {
     if query_texts(&source.client, CRON).await?.is_empty() {
         return Ok(Vec::new());
     }
@@ -43,7 +47,8 @@ pub(super) async fn cron_remarks(source: &SourceDatabase, cluster: &ClusterConne
     let mut remarks =
         vec!["The jobs of pg_cron run in the cluster from the cut-over on. Stop the source's jobs then.".to_owned()];
     let database = &cluster.database;
-    if query_texts(&cluster.client, "SELECT current_setting('cron.database_name')").await?.concat() != *database {
+    let home = query_texts(&cluster.client, "SELECT current_setting('cron.database_name')").await?.concat();
+    if !has_settings && home != *database {
         remarks
             .push(format!("No job runs until ALTER SYSTEM sets the cluster's cron.database_name to \"{database}\"."));
     }

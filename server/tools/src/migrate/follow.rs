@@ -1,4 +1,4 @@
-//! Watches the subscription copy and follow, and starts the cut-over when the source is quiet.
+//! Watches the subscriptions copy and follow, and starts the cut-over when the source is quiet.
 
 use std::{
     collections::VecDeque,
@@ -16,8 +16,10 @@ use platform::clock::SystemClock;
 
 use super::{
     MigrateOptions, cut_over,
+    database::DatabaseMigration,
     dump::PgDump,
-    schema,
+    fence::Fence,
+    report, schema,
     servers::{POLL_PAUSE, SourceDatabase, TargetDatabase, query_texts},
     state::{Phase, State},
     subscription::{Status, Subscription, WalPositions},
@@ -37,6 +39,8 @@ const DUMP_INTERVAL: Duration = Duration::from_secs(5);
 const DUMP_REST_FACTOR: u32 = 20;
 /// The most positions of the source's WAL that are remembered. Beyond it, the lag is overestimated.
 const MAX_SAMPLES: usize = 100_000;
+/// How often a cut-over compares the tables behind its fence before it gives up.
+const MAX_COMPARISONS: u32 = 3;
 
 /// Selects a number that grows with each write to the source's permanent tables and large objects.
 const WRITTEN_ROWS: &str = "SELECT coalesce(sum(n_tup_ins + n_tup_upd + n_tup_del), 0)::text
@@ -48,8 +52,6 @@ pub(super) struct CutOverPolicy {
     pub is_requested: Arc<AtomicBool>,
     /// Whether the user may yet press Enter.
     pub is_interactive: bool,
-    /// For how long the source must have had no writes.
-    pub quiet: Duration,
 }
 
 /// Measures the lag in time, by remembering where the source's WAL was when.
@@ -81,9 +83,11 @@ struct MigrationFollower<'a> {
     source: &'a SourceDatabase,
     target: &'a TargetDatabase,
     subscription: Subscription<'a>,
+    fence: Fence<'a>,
     pg_dump: PgDump,
-    /// The fingerprint of the schema that the target has.
-    schema_fingerprint: String,
+    /// The stored state, with the fingerprint of the schema that the target has.
+    state: State,
+    tables: Vec<Table>,
     next_dump: Instant,
     next_report: Instant,
     failing_since: Option<Instant>,
@@ -92,31 +96,23 @@ struct MigrationFollower<'a> {
     last_write: (Vec<String>, Instant),
 }
 
-/// Starts or resumes the subscription, and follows it up to the cut-over. Returns `true` with the phase
-/// [`Phase::Verified`], or `false` if the cluster has caught up and no cut-over can be asked for.
+/// Starts or resumes the subscription of each migration in the phase [`Phase::Following`], and takes it through its
+/// cut-over. Returns `false` if the cluster has caught up and no cut-over can be asked for.
 pub(super) async fn run(
     options: &MigrateOptions,
     policy: &CutOverPolicy,
-    source: &SourceDatabase,
-    target: &TargetDatabase,
-    state: &mut State,
+    migrations: &[DatabaseMigration<'_>],
 ) -> anyhow::Result<bool> {
-    let pg_dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?;
-    if options.accept_schema_change {
-        state.schema = pg_dump.schema(source).await?.fingerprint();
-        // The user may also have added what the target must lack until the cut-over.
-        schema::commit_with_state(target, &schema::read_post_data(source).await?.removals, state, true).await?;
+    let mut followers = Vec::new();
+    for migration in migrations.iter().filter(|migration| migration.state.phase == Phase::Following) {
+        if !policy.is_requested.load(Ordering::Relaxed) {
+            // A run may have been killed within its cut-over.
+            migration.fence().lift().await?;
+        }
+        followers.push(MigrationFollower::catch_up(options, migration).await?);
     }
 
-    let mut follower = MigrationFollower::new(source, target, state, pg_dump);
-    follower.check_schema().await?;
-    let tables = tables::tables_to_migrate(source, target, options.skip_refused).await?;
-    tables::check_sequences(source, target, options.skip_refused).await?;
-
-    follower.subscription.start(&tables, &source.connection_for_nodes(options.nodes_from.as_deref())?).await?;
-    follower.catch_up(&tables).await?;
-
-    if !policy.is_requested.load(Ordering::Relaxed) {
+    if !followers.is_empty() && !policy.is_requested.load(Ordering::Relaxed) {
         println!("The cluster has caught up, and goes on following even without this command.");
         if !policy.is_interactive {
             println!("To finish, stop the application's writes and run the command again with --cut-over.");
@@ -125,55 +121,86 @@ pub(super) async fn run(
 
         println!("To finish, stop the application's writes and press Enter.");
         while !policy.is_requested.load(Ordering::Relaxed) {
-            follower.poll().await?;
-        }
-    }
-
-    let verified = State { phase: Phase::Verified, ..state.clone() };
-    loop {
-        follower.await_source_idle(policy.quiet).await?;
-        match follower.cut_over(&tables, &verified, options.skip_refused).await {
-            Ok(true) => break,
-            Ok(false) => println!("The source was written again, so the cut-over starts anew."),
-            Err(error) => {
-                // The commit of the last step may have succeeded. Otherwise keep following, so that the source's WAL
-                // does not pile up; the next run does so too.
-                if State::read(target).await.is_ok_and(|stored| stored.as_ref() == Some(&*state)) {
-                    let _ = follower.subscription.enable().await;
-                }
-                return Err(error);
+            for follower in &mut followers {
+                follower.poll().await?;
             }
         }
-
-        follower.subscription.enable().await?;
-        follower.last_write.1 = SystemClock.now();
     }
 
-    *state = verified;
+    if !followers.is_empty() {
+        await_pause(&mut followers, options.quiet_period).await?;
+    }
+    for follower in &mut followers {
+        if let Err(error) = follower.cut_over(options.skip_refused).await {
+            follower.withdraw().await;
+            return Err(error);
+        }
+    }
     Ok(true)
 }
 
+/// Waits until no source has had writes for the time `quiet`, and the cluster has all changes up to its end.
+async fn await_pause(followers: &mut [MigrationFollower<'_>], quiet: Duration) -> anyhow::Result<()> {
+    println!("Waiting until the source has had no writes for {} s.", quiet.as_secs());
+    loop {
+        let mut is_quiet = true;
+        for follower in followers.iter_mut() {
+            is_quiet &= follower.poll().await? && follower.has_applied(follower.last_write.1 + quiet);
+        }
+        if is_quiet {
+            return Ok(());
+        }
+    }
+}
+
 impl<'a> MigrationFollower<'a> {
-    fn new(source: &'a SourceDatabase, target: &'a TargetDatabase, state: &State, pg_dump: PgDump) -> Self {
+    /// Starts or resumes the subscription, waits until the cluster has caught up, and analyses the copied tables.
+    async fn catch_up(options: &MigrateOptions, migration: &'a DatabaseMigration<'_>) -> anyhow::Result<Self> {
+        let source = &migration.pair.source;
+        let target = &migration.target;
+        let pg_dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?;
+        let mut state = migration.state.clone();
+        if options.accept_schema_change {
+            state.schema = pg_dump.schema(source).await?.fingerprint();
+            // The user may also have added what the target must lack until the cut-over.
+            schema::commit_with_state(target, &schema::read_post_data(source).await?.removals, &state, true).await?;
+        }
+
         let now = SystemClock.now();
-        MigrationFollower {
+        let mut follower = MigrationFollower {
             source,
             target,
-            subscription: Subscription::new(source, target, state),
+            subscription: migration.subscription(),
+            fence: migration.fence(),
             pg_dump,
-            schema_fingerprint: state.schema.clone(),
+            state,
+            tables: Vec::new(),
             next_dump: now,
             next_report: now,
             failing_since: None,
             lag_meter: LagMeter::default(),
             last_write: (Vec::new(), now),
+        };
+        follower.check_schema().await?;
+        follower.tables = tables::tables_to_migrate(source, target, options.skip_refused).await?;
+        tables::check_sequences(source, target, options.skip_refused).await?;
+
+        let connection = source.connection_for_nodes(options.nodes_from.as_deref())?;
+        follower.subscription.start(&follower.tables, &connection).await?;
+        while !follower.poll().await? {}
+
+        let unanalysed = tables::relations(&target.client, "c.reltuples <= 0").await?;
+        for table in follower.tables.iter().filter(|table| table.obstacle.is_none() && unanalysed.contains(&table.name))
+        {
+            target.client.batch_execute(&format!("ANALYZE {}", table.name.quoted())).await?;
         }
+        Ok(follower)
     }
 
     /// Fails if the source's schema is no longer the one that the target has.
     async fn check_schema(&mut self) -> anyhow::Result<()> {
         let start = SystemClock.now();
-        if self.pg_dump.schema(self.source).await?.fingerprint() != self.schema_fingerprint {
+        if self.pg_dump.schema(self.source).await?.fingerprint() != self.state.schema {
             self.subscription.withdraw_unfit_tables().await?;
             bail!(
                 "the source's schema has changed, and replication does not carry that. Make the same change in the \
@@ -213,8 +240,9 @@ impl<'a> MigrationFollower<'a> {
         }
 
         if now >= self.next_report {
-            let writers = if has_open_writers { "; a writing transaction is open at the source" } else { "" };
-            println!("{}{writers}", self.progress_text(&status, &positions, lag).await?);
+            let writers =
+                if has_open_writers { "; a writing transaction is open or prepared at the source" } else { "" };
+            println!("{}: {}{writers}", self.source.database, self.progress_text(&status, &positions, lag).await?);
             self.next_report = now + REPORT_INTERVAL;
         }
 
@@ -223,7 +251,9 @@ impl<'a> MigrationFollower<'a> {
     }
 
     async fn progress_text(&self, status: &Status, positions: &WalPositions, lag: Duration) -> anyhow::Result<String> {
-        let behind = HumanBytes(positions.flushed.saturating_sub(positions.confirmed));
+        // The positions of FlareDB count time.
+        let bytes = HumanBytes(positions.flushed.saturating_sub(positions.confirmed));
+        let behind = if self.source.is_flaredb { String::new() } else { format!("; {bytes} of WAL to follow") };
         Ok(match (status.state.as_str(), &status.error) {
             ("retrying" | "failed", Some(error)) => format!("waiting: {error}"),
             _ if status.tables_copying > 0 => {
@@ -231,41 +261,58 @@ impl<'a> MigrationFollower<'a> {
                              FROM pg_stat_progress_copy WHERE datname = current_database()";
                 let done = status.tables - status.tables_copying;
                 let rows = query_texts(&self.target.client, query).await?;
-                format!("copying: {done} of {} tables{}; {behind} of WAL to follow", status.tables, rows.concat())
+                format!("copying: {done} of {} tables{}{behind}", status.tables, rows.concat())
             }
-            _ => format!("following: lag {:.1} s, {behind} of WAL", lag.as_secs_f64()),
+            _ => format!("following: lag {:.1} s{behind}", lag.as_secs_f64()),
         })
     }
 
-    /// Waits until the cluster has caught up, and analyses the copied tables.
-    async fn catch_up(&mut self, all: &[Table]) -> anyhow::Result<()> {
-        while !self.poll().await? {}
-        let unanalysed = tables::relations(&self.target.client, "c.reltuples <= 0").await?;
-        for table in all.iter().filter(|table| table.obstacle.is_none() && unanalysed.contains(&table.name)) {
-            self.target.client.batch_execute(&format!("ANALYZE {}", table.name.quoted())).await?;
-        }
-        Ok(())
+    /// Returns whether the target has all changes that the source had committed at the time `at`.
+    fn has_applied(&self, at: Instant) -> bool {
+        self.lag_meter.applied_until >= Some(at)
     }
 
-    /// Waits until the source has had no writes for the time `quiet`, and the target has all changes up to its end.
-    async fn await_source_idle(&mut self, quiet: Duration) -> anyhow::Result<()> {
-        println!("Waiting until the source has had no writes for {} s.", quiet.as_secs());
-        while !self.poll().await? || self.lag_meter.applied_until < Some(self.last_write.1 + quiet) {}
-        Ok(())
+    /// Fences the source, makes the target equal to it, and stores the phase [`Phase::Verified`]. That leaves the
+    /// subscription disabled.
+    async fn cut_over(&mut self, may_skip: bool) -> anyhow::Result<()> {
+        // Whatever can be known to fail must do so while the application still writes.
+        self.check_schema().await?;
+        let problems = report::missing_privileges(self.source).await?;
+        ensure!(problems.is_empty(), "the cut-over cannot begin:\n  {}", problems.join("\n  "));
+
+        self.fence.raise().await?;
+        for _ in 0..MAX_COMPARISONS {
+            let start = SystemClock.now();
+            while !self.has_applied(start) {
+                self.poll().await?;
+            }
+
+            if cut_over::run(self.source, self.target, &self.subscription, &self.tables).await? {
+                self.check_schema().await?;
+                let additions = schema::read_post_data(self.source).await?.additions;
+                let verified = State { phase: Phase::Verified, ..self.state.clone() };
+                return schema::commit_with_state(self.target, &additions, &verified, may_skip).await;
+            }
+
+            println!("The source was written again, so the cut-over starts anew.");
+            self.subscription.enable().await?;
+        }
+        bail!(
+            "the source is still written: a client asks for READ WRITE and changes sequences or large objects, or \
+             pg_cron records its runs. Stop that, and run the command again"
+        )
     }
 
-    /// Makes one attempt at the cut-over, which leaves the subscription disabled. Returns `false` if the source was
-    /// written meanwhile. Otherwise it has stored the state `verified`.
-    async fn cut_over(&mut self, all: &[Table], verified: &State, may_skip: bool) -> anyhow::Result<bool> {
-        self.check_schema().await?;
-        if !cut_over::run(self.source, self.target, &self.subscription, all).await? {
-            return Ok(false);
+    /// Gives the source back to the application after a failed cut-over, and follows it again so that its WAL does not
+    /// pile up. What fails here is left to the next run.
+    async fn withdraw(&self) {
+        // The commit of the last step may have succeeded.
+        if State::read(self.target).await.is_ok_and(|stored| stored.as_ref() == Some(&self.state)) {
+            if let Err(error) = self.fence.lift().await {
+                println!("Warning: the source may still be read-only: {error:#}");
+            }
+            let _ = self.subscription.enable().await;
         }
-
-        self.check_schema().await?;
-        let additions = schema::read_post_data(self.source).await?.additions;
-        schema::commit_with_state(self.target, &additions, verified, may_skip).await?;
-        Ok(true)
     }
 }
 

@@ -1,32 +1,43 @@
-//! `flaredb migrate`: moves a database from PostgreSQL into a cluster while the application goes on writing.
+//! `flaredb migrate`: moves a database or a whole cluster from PostgreSQL or FlareDB while the application goes on writing.
 //!
 //! ```text
-//!   report ─► roles and schema ─► copy and follow ─► cut-over: the rest, comparison ─► clean-up
-//!   `report`  `schema`            `subscription`     `cut_over`, `comparison`          `subscription`
-//!                                 `follow`
-//!                              ▲ Following                                          ▲ Verified   ▲ Complete
+//!   report ─► roles and schema ─► copy and follow ─► cut-over: fence, the rest, comparison ─► clean-up
+//!   `report`  `schema`            `subscription`     `fence`, `cut_over`, `comparison`        `subscription`
+//!             `settings`          `follow`
+//!                              ▲ Following                                                 ▲ Verified   ▲ Complete
 //! ```
 //!
 //! The cluster does the copying and following, by a subscription, so both go on without this command. The command keeps
 //! no state of its own. The `Phase` is stored in the target database, in the same commit as the work that it stands
 //! for, and every other step looks at what exists before it acts. So a run may be killed anywhere, and repeated.
+//!
+//! With `--all`, each step is done for all databases before the next begins, and `whole_cluster` adds what belongs to
+//! none of them. So no job starts in the cluster while the source of any database takes writes.
 
 mod comparison;
 mod cut_over;
+mod database;
 mod dump;
 mod extensions;
+mod fence;
 mod follow;
+mod locale;
+mod login_rules;
 mod long_keys;
 mod long_values;
+mod missing_features;
+mod namespaces;
 mod older_source;
 mod password_file;
 mod report;
 mod schema;
 mod script;
 mod servers;
+mod settings;
 mod state;
 mod subscription;
 mod tables;
+mod whole_cluster;
 
 use std::{
     io::IsTerminal,
@@ -38,17 +49,18 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use kv::{Clock, MonotonicClock};
 use platform::clock::SystemClock;
 
 use self::{
-    dump::PgDump,
+    database::{DatabaseMigration, DatabasePair},
+    dump::SchemaDump,
     follow::CutOverPolicy,
-    servers::{ClusterConnection, SourceDatabase, TargetDatabase},
-    state::{Phase, State},
-    subscription::Subscription,
+    servers::SourceDatabase,
+    state::Phase,
+    whole_cluster::WholeCluster,
 };
 use crate::units::{DAY, SECOND, duration_or_seconds};
 
@@ -61,19 +73,26 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Flags of `flaredb migrate`.
 #[derive(Args, Debug)]
 pub struct MigrateOptions {
-    /// The PostgreSQL database to move, as a connection string or URI. ~/.pgpass, PGPASSWORD and libpq's other
-    /// variables apply.
+    /// The database to move, of PostgreSQL or FlareDB, as a connection string or URI. ~/.pgpass, PGPASSWORD and libpq's
+    /// other variables apply.
     #[arg(long, value_name = "DSN")]
     from: String,
     /// The cluster, as HOST:PORT or a connection string for a superuser. Its database defaults to the source's name,
     /// and must be absent or empty.
     #[arg(long, value_name = "DSN", default_value = "127.0.0.1:5433")]
     to: String,
+    /// Moves the whole server: all databases, roles and settings. From FlareDB, also the login rules, the placement,
+    /// and the namespaces of the KV service with their grants.
+    #[arg(long)]
+    all: bool,
+    /// With --all, leaves this database out. May be repeated.
+    #[arg(long, value_name = "NAME", requires = "all")]
+    exclude_database: Vec<String>,
     /// Only prints the report. Fails if something would stop the migration.
     #[arg(long, conflicts_with_all = ["cut_over", "abort", "restart"])]
     check: bool,
-    /// Completes the migration as soon as the source has no more writes. Without this flag the command waits for Enter,
-    /// or, without a terminal, ends once the cluster has caught up.
+    /// At the first pause of the source's writes, makes it read-only and completes the migration. Without this flag the
+    /// command waits for Enter, or, without a terminal, ends once the cluster has caught up.
     #[arg(long)]
     cut_over: bool,
     /// For how long the source must have had no writes before the cut-over.
@@ -83,10 +102,14 @@ pub struct MigrateOptions {
     /// Leaves out the statements of the schema that FlareDB refuses, and the rows of tables that it cannot create.
     #[arg(long)]
     skip_refused: bool,
+    /// Moves into an existing database although its locale sorts text otherwise, or knows other letters.
+    #[arg(long)]
+    accept_locale: bool,
     /// Goes on after a change of the source's schema that you have also made in the cluster.
     #[arg(long, conflicts_with = "restart")]
     accept_schema_change: bool,
-    /// Gives up: removes the subscription, and the source's slot and publication. The copied rows stay.
+    /// Gives up, also after the cut-over: makes the source writable, and removes its slot and publication. The copied
+    /// rows stay.
     #[arg(long, conflicts_with_all = ["cut_over", "restart"])]
     abort: bool,
     /// Gives up an unfinished migration, drops everything in the target database, and starts again.
@@ -99,6 +122,18 @@ pub struct MigrateOptions {
     /// usual folders]
     #[arg(long, value_name = "PATH")]
     pg_dump: Option<PathBuf>,
+    /// With --all from FlareDB: the gRPC address of a node of the source [default: one that its nodes advertise]
+    #[arg(long, value_name = "HOST:PORT", requires = "all")]
+    from_endpoint: Option<String>,
+    /// Like --from-endpoint, for the target.
+    #[arg(long, value_name = "HOST:PORT", requires = "all")]
+    to_endpoint: Option<String>,
+    /// With --all from FlareDB with TLS: the directory with the source's ca.crt, and client.admin.crt or node.crt.
+    #[arg(long, value_name = "DIR", requires = "all")]
+    from_certs_dir: Option<PathBuf>,
+    /// Like --from-certs-dir, for the target.
+    #[arg(long, value_name = "DIR", requires = "all")]
+    to_certs_dir: Option<PathBuf>,
 }
 
 /// Runs `flaredb migrate`.
@@ -133,117 +168,131 @@ fn cut_over_policy(options: &MigrateOptions) -> CutOverPolicy {
             is_requested.store(has_line, Ordering::Relaxed);
         });
     }
-    CutOverPolicy { is_requested, is_interactive, quiet: options.quiet_period }
+    CutOverPolicy { is_requested, is_interactive }
+}
+
+/// Connects to each database that is moved. There is at least one.
+async fn connect(options: &MigrateOptions) -> anyhow::Result<Vec<DatabasePair>> {
+    if !options.all {
+        return Ok(vec![DatabasePair::connect(options, None).await?]);
+    }
+
+    let names = whole_cluster::databases(&SourceDatabase::connect(&options.from, None).await?, options).await?;
+    let mut pairs = Vec::new();
+    for name in names {
+        let pair = DatabasePair::connect(options, Some(&name)).await;
+        pairs.push(pair.with_context(|| format!("the database \"{name}\""))?);
+    }
+    Ok(pairs)
+}
+
+/// Prints the reports, and fails if the migration cannot begin. Returns the schema of each of `pairs`.
+async fn assess(
+    options: &MigrateOptions,
+    pairs: &[&DatabasePair],
+    whole: Option<&WholeCluster<'_>>,
+) -> anyhow::Result<Vec<SchemaDump>> {
+    let mut reports = Vec::new();
+    if let Some(whole) = whole {
+        reports.push(whole.assess(options).await?);
+    }
+
+    let mut dumps = Vec::new();
+    for pair in pairs {
+        let (dump, report) = pair.assess(options, pairs.len()).await?;
+        dumps.push(dump);
+        reports.push(report);
+    }
+
+    if !reports.is_empty() {
+        report::conclude(&reports, options.skip_refused)?;
+    }
+    Ok(dumps)
 }
 
 /// Takes the migration from wherever it is as far as the options say.
 async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow::Result<()> {
-    let source = SourceDatabase::connect(&options.from).await?;
-    let cluster = ClusterConnection::connect(&options.to, &source.database).await?;
+    let pairs = connect(options).await?;
+    let mut whole = None;
+    if options.all {
+        whole = Some(WholeCluster::open(&pairs[0].source, pairs[0].cluster.open_for_whole_cluster().await?).await?);
+    }
     if options.check {
-        let dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?.schema(&source).await?;
-        return report::assess(&source, &cluster, &dump).await?.conclude(options.skip_refused);
+        return assess(options, &Vec::from_iter(&pairs), whole.as_ref()).await.map(drop);
     }
 
-    let mut existing = None;
-    if let Some(target) = cluster.open_existing().await?
-        && let Some(state) = State::read(&target).await?
-    {
-        ensure!(state.source == source.id, "the database \"{}\" was migrated from another source", target.database);
-        source.lock(&state.name).await?;
-        existing = Some((target, state));
+    let mut migrations = Vec::new();
+    let mut waiting = Vec::new();
+    for pair in &pairs {
+        match pair.resume().await? {
+            Some(migration) => migrations.push(migration),
+            None => waiting.push(pair),
+        }
     }
 
-    if options.abort || options.restart {
-        ensure!(existing.is_some() || options.restart, "there is no migration into \"{}\"", cluster.database);
-        if let Some((target, state)) = existing.take() {
-            abort(&source, &target, state).await?;
-            if options.abort {
-                return Ok(());
-            }
+    if options.abort {
+        ensure!(!migrations.is_empty(), "there is no migration into \"{}\"", pairs[0].cluster.database);
+        for migration in &migrations {
+            migration.abort().await?;
+        }
+        return Ok(());
+    }
 
-            schema::reset_target(&target).await?;
-            target.unlock().await?;
+    if options.restart {
+        migrations.iter().try_for_each(DatabaseMigration::ensure_restartable)?;
+        for migration in std::mem::take(&mut migrations) {
+            waiting.push(migration.pair);
+            migration.reset().await?;
         }
         options.restart = false;
     }
 
-    let (target, mut state) = match existing {
-        Some(existing) => existing,
-        None => begin(options, &source, &cluster).await?,
-    };
-    match state.phase {
-        Phase::Aborted => bail!("this migration was aborted; --restart empties the target database and starts again"),
-        Phase::Following => {
-            if !follow::run(options, policy, &source, &target, &mut state).await? {
-                return Ok(());
-            }
-        }
-        Phase::Verified => resume_cut_over(&source, &target, &state).await?,
-        Phase::Complete => {}
+    let is_aborted = migrations.iter().any(|migration| migration.state.phase == Phase::Aborted);
+    ensure!(!is_aborted, "this migration was aborted; --restart empties the target database and starts again");
+
+    let dumps = assess(options, &waiting, whole.as_ref().filter(|whole| !whole.has_begun())).await?;
+    if let Some(whole) = &mut whole {
+        whole.begin(options).await?;
+    }
+    for (pair, dump) in waiting.into_iter().zip(dumps) {
+        migrations.push(pair.begin(options, &dump).await?);
     }
 
-    if state.phase == Phase::Verified {
-        report::print_different_roles(&source, &target).await?;
-        Subscription::new(&source, &target, &state).remove().await?;
-        let updates = older_source::stem_updates(&source).await?;
-        let state = State { phase: Phase::Complete, ..state };
-        schema::commit_with_state(&target, &updates, &state, options.skip_refused).await?;
-        let mut remarks = older_source::remarks(&source).await?;
-        remarks.extend(extensions::cron_remarks(&source, &cluster).await?);
-        for remark in remarks {
-            println!("Warning: {remark}");
-        }
+    if follow::run(options, policy, &migrations).await? {
+        complete(options, &migrations, whole.as_ref()).await?;
     }
-
-    println!("The migration is complete. Connect the application to \"{}\" in the cluster.", target.database);
     Ok(())
 }
 
-/// Prints the report, and loads the roles and the schema.
-async fn begin(
+/// Ends a migration all of whose databases have passed their cut-over, in this run or in an earlier one.
+async fn complete(
     options: &MigrateOptions,
-    source: &SourceDatabase,
-    cluster: &ClusterConnection,
-) -> anyhow::Result<(TargetDatabase, State)> {
-    let dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?.schema(source).await?;
-    report::assess(source, cluster, &dump).await?.conclude(options.skip_refused)?;
-
-    println!("Loading the roles and the schema.");
-    let target = cluster.open_or_create(source).await?;
-    let state = State::new(&source.id, dump.fingerprint());
-    ensure!(schema::is_empty(&target).await?, "the database \"{}\" is not empty", target.database);
-
-    let mut statements = schema::schema_statements(source, &target, &dump).await?;
-    statements.extend(schema::read_post_data(source).await?.removals);
-    schema::commit_with_state(&target, &statements, &state, options.skip_refused).await?;
-    source.lock(&state.name).await?;
-    Ok((target, state))
-}
-
-/// Checks a cut-over whose run has ended before it reported success, so that the application may have gone back to the
-/// source. Aborts the migration if the two sides differ by now.
-async fn resume_cut_over(source: &SourceDatabase, target: &TargetDatabase, state: &State) -> anyhow::Result<()> {
-    println!("The cut-over was interrupted, so the tables are compared again.");
-    if cut_over::verify_again(source, target).await? {
-        return Ok(());
+    migrations: &[DatabaseMigration<'_>],
+    whole: Option<&WholeCluster<'_>>,
+) -> anyhow::Result<()> {
+    for migration in migrations.iter().filter(|migration| migration.state.phase == Phase::Verified) {
+        migration.resume_cut_over().await?;
     }
-    abort(source, target, State { phase: Phase::Aborted, ..state.clone() }).await?;
-    bail!(
-        "the source or the cluster was written after the interrupted cut-over. If the application has used only the \
-         cluster since, nothing is left to do. Otherwise --restart empties the target database and starts again"
-    )
-}
 
-async fn abort(source: &SourceDatabase, target: &TargetDatabase, state: State) -> anyhow::Result<()> {
-    ensure!(
-        matches!(state.phase, Phase::Following | Phase::Aborted),
-        "the migration has passed its cut-over, so \"{}\" may be in use; run the command without this flag",
-        target.database
-    );
-    let state = State { phase: Phase::Aborted, ..state };
-    state.write(target).await?;
-    Subscription::new(source, target, &state).abandon().await?;
-    println!("The migration is aborted. The source has no slot or publication of it any more.");
+    if let Some(whole) = whole {
+        let moved = Vec::from_iter(migrations.iter().map(|migration| &migration.target.database));
+        for name in whole_cluster::databases(&migrations[0].pair.source, options).await? {
+            ensure!(moved.contains(&&name), "the source has the new database \"{name}\": run the command again");
+        }
+        whole.cut_over(options).await?;
+    }
+
+    for migration in migrations.iter().filter(|migration| migration.state.phase != Phase::Complete) {
+        migration.finish(options).await?;
+    }
+    if let Some(whole) = whole {
+        whole.finish(options).await?;
+    }
+
+    for migration in migrations {
+        migration.fence().print().await?;
+    }
+    let names = Vec::from_iter(migrations.iter().map(|migration| format!("\"{}\"", migration.target.database)));
+    println!("The migration is complete. Connect the application to {} in the cluster.", names.join(", "));
     Ok(())
 }

@@ -8,16 +8,23 @@ use anyhow::ensure;
 use indicatif::HumanBytes;
 
 use super::{
+    MigrateOptions,
+    database::DatabasePair,
     dump::SchemaDump,
     extensions::{self, HAS_USER_ROWS},
-    long_keys, long_values,
+    fence,
+    locale::Locale,
+    long_keys, long_values, missing_features,
     schema::{self, Diagnostics, PasswordTransfer, PostDataObjects},
-    servers::{ClusterConnection, Locale, SourceDatabase, TargetDatabase, digest, query_texts},
+    script::Statement,
+    servers::{SourceDatabase, TargetDatabase, digest, query_texts},
+    settings::{self, Inherited, Values},
     state::{NAME_PREFIX, State},
     tables::{self, IS_USER_RELATION, Table},
+    whole_cluster,
 };
 
-/// Selects what keeps the source from publishing. The subscription needs a second slot and sender while it copies.
+/// Selects what keeps the source from publishing. `{SLOTS}` stands for the slots and senders that it needs.
 const SOURCE_PROBLEMS: &str = "
     SELECT problem FROM (VALUES
         (pg_is_in_recovery(), 'The source is a standby. Name the primary.'),
@@ -27,18 +34,29 @@ const SOURCE_PROBLEMS: &str = "
          format('The role %I needs the attribute REPLICATION.', current_user)),
         (NOT has_database_privilege(current_database(), 'CREATE'),
          format('The role %I needs the privilege CREATE on the database, for a publication.', current_user)),
-        (current_setting('max_replication_slots')::int < 2 + (SELECT count(*) FROM pg_replication_slots),
-         'The source needs two free replication slots: raise max_replication_slots.'),
-        (current_setting('max_wal_senders')::int < 2 + (SELECT count(*) FROM pg_stat_replication),
-         'The source needs two free WAL senders: raise max_wal_senders.')
+        (current_setting('max_replication_slots')::int < {SLOTS} + (SELECT count(*) FROM pg_replication_slots),
+         'The source needs {SLOTS} free replication slots: raise max_replication_slots.'),
+        (current_setting('max_wal_senders')::int < {SLOTS} + (SELECT count(*) FROM pg_stat_replication),
+         'The source needs {SLOTS} free WAL senders: raise max_wal_senders.')
     ) AS checks (is_found, problem) WHERE is_found";
 
 /// Selects the relations that the source's role cannot read completely.
 const UNREADABLE: &str = "c.relkind IN ('r', 'S') AND (NOT has_table_privilege(c.oid, 'SELECT')
     OR NOT has_schema_privilege(n.oid, 'USAGE') OR row_security_active(c.oid))";
 
-/// Selects remarks about what the subscription does not carry. `{USER}` stands for the condition on the schema `n`, and
-/// `{PREFIX}` for the start of a migration's name.
+/// Selects the owners of the large objects that the source's role cannot read.
+const UNREADABLE_LARGE_OBJECTS: &str = "
+    SELECT format('The source''s role cannot read large objects (%s) of the role %s. Make it a member of that role.',
+                  count(*), lomowner::regrole)
+    FROM pg_largeobject_metadata
+    WHERE current_setting('is_superuser') = 'off' AND current_setting('lo_compat_privileges') = 'off'
+      AND CASE WHEN lomacl IS NULL THEN NOT pg_has_role(lomowner, 'USAGE') ELSE NOT EXISTS (
+          SELECT FROM aclexplode(lomacl)
+          WHERE privilege_type = 'SELECT' AND CASE grantee WHEN 0 THEN true ELSE pg_has_role(grantee, 'USAGE') END) END
+    GROUP BY lomowner ORDER BY 1";
+
+/// Selects remarks about what the subscription does not carry. `{USER}` stands for the condition on the schema `n`,
+/// `{PREFIX}` for the start of a migration's name, and `{ALL}` for whether the whole server is moved.
 const REMARKS: &str = "
     SELECT format('Large objects (%s) are copied at the cut-over.', count(*))
         FROM pg_largeobject_metadata HAVING count(*) > 0
@@ -46,13 +64,20 @@ const REMARKS: &str = "
                             c.oid::regclass)
         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'm' AND relispopulated AND {USER}
     UNION ALL SELECT format('The publication %I is not moved.', pubname)
-        FROM pg_publication WHERE NOT starts_with(pubname, '{PREFIX}')
-    UNION ALL SELECT format('The subscription %I is not moved. Disable it before the cut-over.', subname)
+        FROM pg_publication WHERE NOT starts_with(pubname, '{PREFIX}') AND NOT {ALL}
+    UNION ALL SELECT format('The subscription %I is %s. Disable it before the cut-over.', subname,
+                            CASE WHEN {ALL} THEN 'moved without its tables, and disabled' ELSE 'not moved' END)
         FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()
     UNION ALL SELECT format('The slot %s belongs to a migration. Drop it if that was given up: it holds WAL back.',
                             slot_name)
         FROM pg_replication_slots WHERE database = current_database() AND starts_with(slot_name, '{PREFIX}')
-    UNION ALL SELECT format('Text is converted from %s to UTF8.', current_setting('server_encoding'))
+    UNION ALL SELECT format('The slot %s is not moved. Its consumer must start anew.', slot_name)
+        FROM pg_replication_slots WHERE database = current_database() AND NOT starts_with(slot_name, '{PREFIX}')
+    UNION ALL SELECT format('The source invalidates a slot that idles for %s, and that of a migration idles until all '
+                            'tables are copied. Set idle_replication_slot_timeout to 0 until then.', timeout)
+        FROM current_setting('idle_replication_slot_timeout', true) AS timeout WHERE timeout <> '0'
+    UNION ALL SELECT format('Text is converted from %s to UTF8, which a client gets unless it sets client_encoding.',
+                            current_setting('server_encoding'))
         WHERE current_setting('server_encoding') <> 'UTF8'";
 
 /// Selects a description of each role, with its attributes and the roles that it is a member of.
@@ -80,66 +105,124 @@ pub(super) async fn print_different_roles(source: &SourceDatabase, target: &Targ
 }
 
 /// What a migration would meet.
+#[derive(Default)]
 pub(super) struct AssessmentReport {
-    /// The size of the source, in words.
-    size_summary: String,
+    /// A sentence that says what the report is about.
+    pub subject: String,
     /// What the user must mend before the migration can begin.
-    blockers: Vec<String>,
-    diagnostics: Diagnostics,
+    pub blockers: Vec<String>,
+    pub diagnostics: Diagnostics,
+    /// The definitions that the cluster accepts, and cannot run.
+    pub unusable: Vec<String>,
     /// What the user should know.
-    remarks: Vec<String>,
+    pub remarks: Vec<String>,
 }
 
-/// Tries the schema in a scratch database.
-async fn try_schema(
-    source: &SourceDatabase,
-    cluster: &ClusterConnection,
-    dump: &SchemaDump,
-    locale: &Locale,
-) -> anyhow::Result<Diagnostics> {
-    let name = format!("{NAME_PREFIX}trial_{}", digest(&cluster.database));
-    let drop_scratch = format!("DROP DATABASE IF EXISTS {name} WITH (FORCE)");
-    cluster.client.batch_execute(&drop_scratch).await?;
+impl AssessmentReport {
+    /// Tries the schema in a scratch database, and then the `last` statements.
+    async fn try_schema(
+        &mut self,
+        DatabasePair { source, cluster }: &DatabasePair,
+        dump: &SchemaDump,
+        last: &[Statement],
+        locale: &Locale,
+    ) -> anyhow::Result<()> {
+        let name = format!("{NAME_PREFIX}trial_{}", digest(&cluster.database));
+        let drop_scratch = format!("DROP DATABASE IF EXISTS {name} WITH (FORCE)");
+        cluster.client.batch_execute(&drop_scratch).await?;
 
-    let trial = async {
-        let scratch = cluster.create(&name, locale).await?;
-        scratch.client.batch_execute("BEGIN").await?;
-        let mut diagnostics =
-            schema::try_statements(&scratch, &schema::schema_statements(source, &scratch, dump).await?).await?;
+        let trial = async {
+            let scratch = cluster.create(&name, locale).await?;
+            scratch.client.batch_execute("BEGIN").await?;
+            let statements = schema::schema_statements(source, &scratch, dump).await?;
+            self.diagnostics = schema::try_statements(&scratch, &statements).await?;
+            self.unusable = missing_features::find(source, &scratch, dump).await?;
 
-        // After a refusal, rehearsing the cut-over would only repeat it.
-        if diagnostics.refusals.is_empty() {
-            let PostDataObjects { removals, additions } = schema::read_post_data(source).await?;
-            diagnostics.refusals = schema::try_statements(&scratch, &[removals, additions].concat()).await?.refusals;
+            // After a refusal, rehearsing the cut-over would only repeat it.
+            if self.diagnostics.refusals.is_empty() {
+                let PostDataObjects { removals, additions } = schema::read_post_data(source).await?;
+                let statements = [&removals, &additions, last].concat();
+                self.diagnostics.refusals = schema::try_statements(&scratch, &statements).await?.refusals;
+            }
+
+            anyhow::Ok(scratch.client.batch_execute("ROLLBACK").await?)
+        };
+
+        let outcome = trial.await;
+        let removal = cluster.client.batch_execute(&drop_scratch).await;
+        outcome?;
+        removal?;
+
+        for entry in self.diagnostics.refusals.iter_mut().chain(&mut self.diagnostics.notices) {
+            *entry = entry.replace(&name, &cluster.database);
+        }
+        Ok(())
+    }
+
+    /// Looks at the target database, and returns its locale if it exists.
+    async fn examine_target(
+        &mut self,
+        pair: &DatabasePair,
+        options: &MigrateOptions,
+    ) -> anyhow::Result<Option<Locale>> {
+        let Some(target) = pair.cluster.open_existing().await? else { return Ok(None) };
+        let database = &target.database;
+        if State::read(&target).await?.is_none() && !schema::is_empty(&target).await? {
+            self.blockers.push(format!("The cluster's database \"{database}\" is not empty. Name another in --to."));
         }
 
-        scratch.client.batch_execute("ROLLBACK").await?;
-        anyhow::Ok(diagnostics)
-    };
+        let wanted = Locale::of_source(&pair.source).await?;
+        let present = Locale::of(&target.client, database).await?;
+        if let Some(present) = present.as_ref().filter(|present| !present.acts_like(&wanted)) {
+            let difference = format!(
+                "The cluster's database \"{database}\" has {}, and the source {}, so text would sort or change its case \
+                 otherwise.",
+                present.clause, wanted.clause
+            );
+            // Each server has the database `postgres`, used or not.
+            if options.accept_locale || (options.all && !whole_cluster::has_user_objects(&pair.source).await?) {
+                self.remarks.push(difference);
+            } else {
+                self.blockers.push(format!("{difference} Create it anew with that locale, or add --accept-locale."));
+            }
+        }
 
-    let diagnostics = trial.await;
-    let removal = cluster.client.batch_execute(&drop_scratch).await;
-    let diagnostics = diagnostics?;
-    removal?;
-    Ok(diagnostics)
+        target.unlock().await?;
+        Ok(present)
+    }
+
+    fn print(&self) {
+        println!("{}", self.subject);
+        for (heading, entries) in [
+            ("These must be mended first", &self.blockers),
+            (
+                "FlareDB refuses these statements; later ones may fail only because of earlier ones",
+                &self.diagnostics.refusals,
+            ),
+            ("These definitions use what FlareDB lacks, and would fail when they run", &self.unusable),
+            ("FlareDB accepts these statements with a notice", &self.diagnostics.notices),
+            ("Note", &self.remarks),
+        ] {
+            if !entries.is_empty() {
+                println!("{heading}:\n  {}", entries.join("\n  "));
+            }
+        }
+    }
 }
 
-async fn source_problems(source: &SourceDatabase, all: &[Table]) -> anyhow::Result<Vec<String>> {
-    let mut problems = query_texts(&source.client, SOURCE_PROBLEMS).await?;
+/// Returns what the source's role lacks to read everything, and to fence the source.
+pub(super) async fn missing_privileges(source: &SourceDatabase) -> anyhow::Result<Vec<String>> {
+    let mut problems = query_texts(&source.client, UNREADABLE_LARGE_OBJECTS).await?;
     for name in tables::relations(&source.client, &format!("{UNREADABLE} AND {HAS_USER_ROWS}")).await? {
         problems.push(format!("The source's role cannot read all rows of {name}."));
     }
-    let foreign = tables::relations(&source.client, "NOT pg_has_role(c.relowner, 'USAGE')").await?;
-    for table in all.iter().filter(|table| table.obstacle.is_none() && foreign.contains(&table.name)) {
-        problems
-            .push(format!("The source's role must own {}, or be a member of its owner, to publish it.", table.name));
-    }
+    problems.extend(fence::missing_privileges(source).await?);
     Ok(problems)
 }
 
 async fn remarks(
-    source: &SourceDatabase,
-    cluster: &ClusterConnection,
+    DatabasePair { source, cluster }: &DatabasePair,
+    options: &MigrateOptions,
     tables: &[Table],
 ) -> anyhow::Result<Vec<String>> {
     let mut remarks = Vec::from_iter(tables.iter().filter_map(|table| {
@@ -150,10 +233,13 @@ async fn remarks(
     }));
 
     let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
-    remarks.extend(query_texts(&source.client, &query).await?);
+    remarks.extend(query_texts(&source.client, &query.replace("{ALL}", &options.all.to_string())).await?);
     remarks.extend(super::older_source::remarks(source).await?);
     remarks.extend(long_values::remarks(source).await?);
-    remarks.extend(extensions::cron_remarks(source, cluster).await?);
+    remarks.extend(extensions::cron_remarks(source, cluster, options.all).await?);
+    if !options.all {
+        remarks.extend(Inherited::read(source, &cluster.client).await?.remarks(&Values::new()));
+    }
 
     let passwords = match PasswordTransfer::between(source, &cluster.client).await? {
         PasswordTransfer::Copied => None,
@@ -166,77 +252,63 @@ async fn remarks(
     Ok(remarks)
 }
 
-/// Examines the source and the cluster.
+/// Examines a database of the source, and the cluster. It is one of `databases` that are about to be followed. `last`
+/// are the statements that run after the cut-over.
 pub(super) async fn assess(
-    source: &SourceDatabase,
-    cluster: &ClusterConnection,
+    pair: &DatabasePair,
+    options: &MigrateOptions,
+    databases: usize,
     dump: &SchemaDump,
+    last: &[Statement],
 ) -> anyhow::Result<AssessmentReport> {
+    let source = &pair.source;
     let tables = tables::source_tables(source).await?;
-    let mut blockers = source_problems(source, &tables).await?;
-    let mut remarks = remarks(source, cluster, &tables).await?;
-    let mut locale = Locale::of_source(source).await?;
+    let size = HumanBytes(tables.iter().map(|table| table.bytes).sum());
+    let server = if source.is_flaredb { "FlareDB".to_owned() } else { format!("PostgreSQL {}", source.major_version) };
+    let subject = format!("The database \"{}\" on {server} has {} tables with {size}.", source.database, tables.len());
+
+    // One subscription at a time copies its tables, and needs a second slot for that.
+    let problems = SOURCE_PROBLEMS.replace("{SLOTS}", &(databases + 1).to_string());
+    let mut blockers = query_texts(&source.client, &problems).await?;
+    blockers.extend(missing_privileges(source).await?);
+    blockers.extend(settings::money_problems(source).await?);
 
     let long_keys = long_keys::find(source).await?;
     blockers.extend(long_keys.blockers);
+    let mut remarks = remarks(pair, options, &tables).await?;
     remarks.extend(long_keys.remarks);
 
-    if let Some(target) = cluster.open_existing().await? {
-        if State::read(&target).await?.is_none() && !schema::is_empty(&target).await? {
-            blockers
-                .push(format!("The cluster's database \"{}\" is not empty. Name another in --to.", target.database));
-        }
+    let mut report = AssessmentReport { subject, blockers, remarks, ..AssessmentReport::default() };
+    let locale = match report.examine_target(pair, options).await? {
+        Some(present) => present,
+        None => Locale::of_source(source).await?,
+    };
+    report.try_schema(pair, dump, last, &locale).await?;
 
-        if let Some(target_locale) =
-            Locale::of(&target.client, &target.database).await?.filter(|candidate| *candidate != locale)
-        {
-            remarks.push(format!(
-                "The target has {}, and the source {}. Text may sort otherwise.",
-                target_locale.0, locale.0
-            ));
-            locale = target_locale;
-        }
-
-        target.unlock().await?;
-    }
-
-    let version = source.major_version;
-    let size = HumanBytes(tables.iter().map(|table| table.bytes).sum());
-    let size_summary =
-        format!("\"{}\" on PostgreSQL {version} has {} tables with {size}.", source.database, tables.len());
-
-    let mut diagnostics = try_schema(source, cluster, dump, &locale).await?;
-    diagnostics.refusals.extend(extensions::added_rows(source).await?.iter().map(|rows| format!("The {rows}")));
-    Ok(AssessmentReport { size_summary, blockers, diagnostics, remarks })
+    let added_rows = extensions::added_rows(source).await?;
+    report.diagnostics.refusals.extend(added_rows.iter().map(|rows| format!("The {rows}")));
+    Ok(report)
 }
 
-impl AssessmentReport {
-    /// Prints the report. Fails if the migration cannot begin; with `may_skip`, refused statements do not stop it.
-    pub fn conclude(self, may_skip: bool) -> anyhow::Result<()> {
-        let AssessmentReport { size_summary, blockers, diagnostics: Diagnostics { refusals, notices }, remarks } = self;
-
-        println!("The database {size_summary}");
-        for (heading, entries) in [
-            ("These must be mended first", &blockers),
-            ("FlareDB refuses these statements; later ones may fail only because of earlier ones", &refusals),
-            ("FlareDB accepts these statements with a notice", &notices),
-            ("Note", &remarks),
-        ] {
-            if !entries.is_empty() {
-                println!("{heading}:\n  {}", entries.join("\n  "));
-            }
-        }
-
-        ensure!(blockers.is_empty(), "the migration cannot begin; nothing was changed");
-        ensure!(
-            may_skip || refusals.is_empty(),
-            "FlareDB refuses a part of the schema; nothing was changed. --skip-refused leaves that part out"
-        );
-
-        if refusals.is_empty() {
-            println!("FlareDB accepts the whole schema.");
-        }
-        println!("Until the cut-over, the source gets one publication and one slot, and its schema must not change.");
-        Ok(())
+/// Prints the reports. Fails if the migration cannot begin; with `may_skip`, what FlareDB refuses does not stop it.
+pub(super) fn conclude(reports: &[AssessmentReport], may_skip: bool) -> anyhow::Result<()> {
+    for report in reports {
+        report.print();
     }
+
+    let is_accepted = reports.iter().all(|report| report.diagnostics.refusals.is_empty() && report.unusable.is_empty());
+    ensure!(reports.iter().all(|report| report.blockers.is_empty()), "the migration cannot begin; nothing was changed");
+    ensure!(
+        may_skip || is_accepted,
+        "FlareDB refuses a part of the schema; nothing was changed. --skip-refused goes on without that part"
+    );
+
+    if is_accepted {
+        println!("FlareDB accepts the whole schema.");
+    }
+    println!(
+        "Until the cut-over, each database of the source gets one publication and one slot, and its schema must not \
+         change. The cut-over makes it read-only."
+    );
+    Ok(())
 }

@@ -11,8 +11,10 @@ use tokio_postgres::Client;
 
 use super::{
     dump::SchemaDump,
+    fence,
     script::Statement,
     servers::{SourceDatabase, TargetDatabase, is_transient, query_texts},
+    settings::{self, StoredSettings},
     state::{SETTING, State},
     tables::{self, IS_USER_RELATION},
 };
@@ -39,16 +41,6 @@ const MEMBERSHIPS: &str = "
     FROM pg_auth_members a JOIN pg_roles r ON r.oid = roleid JOIN pg_roles m ON m.oid = member
     WHERE m.rolname !~ '^pg_' ORDER BY 1, 2";
 
-/// Selects the settings of roles and of this database: the role or NULL, whether the setting is the database's, its
-/// name, and its value as SET takes it. A list of names is stored with the quotes that SET needs.
-const SETTINGS: &str = r#"
-    SELECT rolname::text, setdatabase <> 0, name,
-           CASE WHEN name IN ('search_path', 'temp_tablespaces') AND value NOT IN ('', '""') THEN value
-                ELSE quote_literal(value) END
-    FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole, unnest(setconfig) AS setting,
-         split_part(setting, '=', 1) AS name, substr(setting, length(name) + 2) AS value
-    WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))"#;
-
 /// Selects the statements that give the database named `$1` the properties of this one.
 const PROPERTIES: &str = "
     WITH d AS (SELECT * FROM pg_database WHERE datname = current_database())
@@ -56,6 +48,7 @@ const PROPERTIES: &str = "
         SELECT 1, format('ALTER DATABASE %I OWNER TO %I', $1::text, pg_get_userbyid(datdba)) FROM d
         UNION ALL SELECT 2, format('ALTER DATABASE %I CONNECTION LIMIT %s', $1, datconnlimit)
             FROM d WHERE datconnlimit >= 0
+        UNION ALL SELECT 2, format('ALTER DATABASE %I IS_TEMPLATE true', $1) FROM d WHERE datistemplate
         UNION ALL SELECT 3, format('COMMENT ON DATABASE %I IS %L', $1, description)
             FROM d JOIN pg_shdescription ON objoid = d.oid AND classoid = 'pg_database'::regclass
         UNION ALL SELECT 4, format('REVOKE ALL ON DATABASE %I FROM PUBLIC', $1) FROM d WHERE datacl IS NOT NULL
@@ -67,7 +60,8 @@ const PROPERTIES: &str = "
 
 /// Selects the [`PostDataObjects`]: the statement that removes one, or NULL, and the statements that bring it back.
 /// The rows are in the order of the latter: a partition's trigger gets its mode after its parent's, and event triggers
-/// come last. The objects of extensions are left out. `{USER}` stands for the condition on the schema `n`.
+/// come last. The objects of extensions are left out. `{USER}` stands for the condition on the schema `n`, and
+/// `{FENCE}` for the start of a fence's name.
 const POSTPONED: &str = "
     WITH modes (letter, clause) AS (
         VALUES ('O', 'ENABLE'), ('D', 'DISABLE'), ('A', 'ENABLE ALWAYS'), ('R', 'ENABLE REPLICA')),
@@ -75,7 +69,7 @@ const POSTPONED: &str = "
     triggers AS (
         SELECT t.*, t.tgrelid::regclass AS own FROM pg_trigger t JOIN pg_class c ON c.oid = tgrelid
         JOIN pg_namespace n ON n.oid = relnamespace WHERE {USER} AND relkind IN ('r', 'p')
-        AND (c.tableoid, c.oid) NOT IN (TABLE members)
+        AND (c.tableoid, c.oid) NOT IN (TABLE members) AND NOT starts_with(tgname, '{FENCE}')
         AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.oid = tgconstraint AND contype <> 't')),
     checks AS (
         SELECT k.*,
@@ -93,6 +87,13 @@ const POSTPONED: &str = "
         UNION ALL SELECT 1, format('ALTER TABLE ONLY %s NO FORCE ROW LEVEL SECURITY', c.oid::regclass),
             ARRAY[format('ALTER TABLE ONLY %s FORCE ROW LEVEL SECURITY', c.oid::regclass)]
             FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE {USER} AND relforcerowsecurity
+        UNION ALL SELECT 1, format('ALTER TABLE %s SET (ttl_pause = true)', c.oid::regclass),
+            ARRAY[format('ALTER TABLE %s %s', c.oid::regclass,
+                         coalesce('SET (ttl_pause = ' || quote_literal(pause) || ')', 'RESET (ttl_pause)'))]
+            FROM pg_class c, LATERAL (
+                SELECT max(option_value) FILTER (WHERE option_name = 'ttl_pause') AS pause,
+                       bool_or(option_name IN ('ttl_pause', 'ttl_expiration_expression')) AS has_ttl
+                FROM pg_options_to_table(reloptions)) AS options WHERE reloptions IS NOT NULL AND has_ttl
         UNION ALL SELECT 2, format('DROP TRIGGER IF EXISTS %I ON %s', tgname, own), ARRAY[pg_get_triggerdef(oid)]
             FROM triggers WHERE tgparentid = 0
         UNION ALL SELECT 3 + (SELECT count(*) FROM pg_partition_ancestors(own)), NULL, ARRAY[
@@ -156,8 +157,8 @@ impl PasswordTransfer {
     }
 }
 
-/// Returns the statements that create the roles which the cluster lacks, and those roles' names.
-async fn create_role_statements(
+/// Returns the statements that create the roles which the cluster lacks with their settings, and those roles' names.
+pub(super) async fn create_role_statements(
     source: &SourceDatabase,
     target: &TargetDatabase,
 ) -> anyhow::Result<(Vec<Statement>, BTreeSet<String>)> {
@@ -190,32 +191,13 @@ async fn create_role_statements(
         }
     }
 
-    Ok((statements, created))
-}
-
-/// Returns the statements that copy the settings of the database and of the `created` roles.
-async fn setting_statements(
-    source: &SourceDatabase,
-    target: &TargetDatabase,
-    created: &BTreeSet<String>,
-) -> anyhow::Result<Vec<Statement>> {
-    let database = escape_identifier(&target.database);
-    let mut statements = Vec::new();
-    for row in source.client.query(SETTINGS, &[]).await? {
-        let name: &str = row.try_get(2)?;
-        let value: &str = row.try_get(3)?;
-        let subject = match (row.try_get::<_, Option<&str>>(0)?, row.try_get::<_, bool>(1)?) {
-            (None, true) if name != SETTING => format!("DATABASE {database}"),
-            (Some(role), true) => format!("ROLE {} IN DATABASE {database}", escape_identifier(role)),
-            (Some(role), false) if created.contains(role) => format!("ROLE {}", escape_identifier(role)),
-            _ => continue,
-        };
-
-        // Applications keep secrets in their own settings, so the summary has no value.
-        let summary = format!("ALTER {subject} SET {}", escape_identifier(name));
-        statements.push(Statement { sql: format!("{summary} TO {value}"), summary });
+    let stored = StoredSettings::read(&source.client).await?;
+    for role in &created {
+        let subject = format!("ROLE {}", escape_identifier(role));
+        let values = stored.of(Some(role), false);
+        statements.extend(values.iter().map(|(name, value)| settings::assignment(&subject, name, value)));
     }
-    Ok(statements)
+    Ok((statements, created))
 }
 
 /// Returns the statements that create the roles, the database's properties and the schema in `target`. A role that the
@@ -231,12 +213,14 @@ pub(super) async fn schema_statements(
     }
     statements.extend(query_texts(&target.client, DEFAULT_PRIVILEGE_RESETS).await?.into_iter().map(Statement::new));
     statements.extend(dump.0.iter().cloned());
-    statements.extend(setting_statements(source, target, &created).await?);
+    statements.extend(settings::statements(source, target, |role| created.contains(role)).await?);
     Ok(statements)
 }
 
 /// What the target lacks until the cut-over: triggers, event triggers, CHECK and NOT NULL constraints that are NOT
-/// VALID, and FORCE ROW LEVEL SECURITY. A trigger would repeat what it has done at the source, or rule out a bulk load.
+/// VALID, FORCE ROW LEVEL SECURITY, and the jobs of row-level TTL.
+///
+/// A trigger would repeat what it has done at the source, or rule out a bulk load.
 /// Such a constraint may refuse old rows. The subscription writes as each table's owner, whom no policy may bind.
 #[derive(Default)]
 pub(super) struct PostDataObjects {
@@ -249,7 +233,8 @@ pub(super) struct PostDataObjects {
 /// Reads the source's [`PostDataObjects`].
 pub(super) async fn read_post_data(source: &SourceDatabase) -> anyhow::Result<PostDataObjects> {
     let mut postponed = PostDataObjects::default();
-    for row in source.client.query(&POSTPONED.replace("{USER}", IS_USER_RELATION), &[]).await? {
+    let query = POSTPONED.replace("{USER}", IS_USER_RELATION).replace("{FENCE}", fence::NAME_PREFIX);
+    for row in source.client.query(&query, &[]).await? {
         postponed.removals.extend(row.try_get::<_, Option<String>>(0)?.map(Statement::new));
         postponed.additions.extend(row.try_get::<_, Vec<String>>(1)?.into_iter().map(Statement::new));
     }
@@ -301,6 +286,16 @@ pub(super) async fn commit_with_state(
     state: &State,
     may_skip: bool,
 ) -> anyhow::Result<()> {
+    commit(target, statements, &state.statement(target, SETTING), may_skip).await
+}
+
+/// Like [`commit_with_state`]. `marker` is the statement that stores the state.
+pub(super) async fn commit(
+    target: &TargetDatabase,
+    statements: &[Statement],
+    marker: &str,
+    may_skip: bool,
+) -> anyhow::Result<()> {
     target.client.batch_execute("BEGIN").await?;
     let refusals = try_statements(target, statements).await?.refusals;
     if !may_skip && !refusals.is_empty() {
@@ -308,7 +303,7 @@ pub(super) async fn commit_with_state(
         bail!("FlareDB refuses these statements; --skip-refused leaves them out:\n  {}", refusals.join("\n  "));
     }
 
-    state.write(target).await?;
+    target.client.batch_execute(marker).await?;
     target.client.batch_execute("COMMIT").await.context("committing the schema")
 }
 

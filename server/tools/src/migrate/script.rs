@@ -1,5 +1,7 @@
 //! Splits the output of pg_dump into statements, by the rules that psql applies to a script. Pure logic, without I/O.
 
+use std::collections::BTreeSet;
+
 /// The most characters of a statement that a report shows.
 const SUMMARY_CHARACTERS: usize = 160;
 
@@ -116,6 +118,50 @@ pub(super) fn split_statements(script: &str) -> Vec<Statement> {
     statements
 }
 
+/// A name in a statement.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Mention {
+    pub name: String,
+    /// Whether a parenthesis follows it.
+    pub is_call: bool,
+}
+
+/// Returns the names in a statement of pg_dump. Those of a routine include the names in its body, and in the strings
+/// of that body, which it may execute.
+pub(super) fn mentions(sql: &str) -> BTreeSet<Mention> {
+    let is_routine = sql.starts_with("CREATE FUNCTION ") || sql.starts_with("CREATE PROCEDURE ");
+    let mut found = BTreeSet::new();
+    collect_mentions(sql, if is_routine { 2 } else { 0 }, &mut found);
+    found
+}
+
+/// Looks into strings that are nested at most `depth` deep.
+fn collect_mentions(mut text: &str, depth: u32, found: &mut BTreeSet<Mention>) {
+    while !text.is_empty() {
+        let token;
+        (token, text) = text.split_at(token_length(text));
+        let is_call = text.trim_ascii_start().starts_with('(');
+
+        let string = match token.as_bytes() {
+            [b'\'', ..] => &token[1..],
+            [b'E' | b'e', b'\'', ..] => &token[2..],
+            [b'$', _, ..] => token[1..].split_once('$').map_or("", |(_, body)| body),
+            [b'"', ..] => {
+                found.insert(Mention { name: token.trim_matches('"').to_owned(), is_call });
+                continue;
+            }
+            [first, ..] if is_word_byte(first) => {
+                found.insert(Mention { name: token.to_ascii_lowercase(), is_call });
+                continue;
+            }
+            _ => continue,
+        };
+        if depth > 0 {
+            collect_mentions(string, depth - 1, found);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -131,6 +177,15 @@ mod tests {
         let script =
             format!("--\n-- it's; a dump\n\\restrict key\n\n{};\n\\unrestrict key\n", statements.join(";\n-- x\n"));
         assert_eq!(Vec::from_iter(split_statements(&script).into_iter().map(|statement| statement.sql)), statements);
+    }
+
+    #[test]
+    fn the_calls_in_a_body_and_in_its_strings_are_found() {
+        let calls = |sql| Vec::from_iter(mentions(sql).into_iter().filter(|at| at.is_call).map(|at| at.name));
+        let body =
+            "CREATE FUNCTION f() AS $_$ x := A ($1) + s.\"B\"(y); -- no()\n /* no() */ EXECUTE 'SELECT c(é)' $_$";
+        assert_eq!(calls(body), ["B", "a", "c", "f"]);
+        assert_eq!(calls("CREATE VIEW v AS SELECT a('no()'), no"), ["a"]);
     }
 
     #[test]

@@ -6,15 +6,21 @@ use anyhow::{Context, bail, ensure};
 use kv::{Clock, MonotonicClock};
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
-use postgres_protocol::escape::{escape_identifier, escape_literal};
+use postgres_protocol::escape::escape_identifier;
 use sha2::{Digest, Sha256};
 use tokio_postgres::Client;
 
-use super::password_file::add_password;
+use super::{
+    locale::Locale,
+    password_file::add_password,
+    settings::{self, InitialSetting},
+};
 use crate::postgres_client::ConnectionString;
 
 /// The oldest major version of PostgreSQL that a subscription can follow.
 const OLDEST_VERSION: u32 = 15;
+/// The version of PostgreSQL that FlareDB reports from cluster version 4 on.
+const OLDEST_FLAREDB_DIALECT: u32 = 18;
 /// How long a run waits for the sessions of another one. Those of a killed run stay until their statements end.
 const LOCK_PATIENCE: Duration = Duration::from_secs(20);
 /// The pause between two looks at something that is about to change.
@@ -27,16 +33,17 @@ const SESSION_SETTINGS: &str = "
     SET search_path = ''; SET DateStyle = ISO; SET IntervalStyle = postgres; SET TimeZone = UTC;
     SET extra_float_digits = 3; SET bytea_output = hex; SET lc_monetary = 'C'; SET standard_conforming_strings = on;
     SET row_security = off; SET default_transaction_read_only = off;
-    SET default_transaction_isolation = 'read committed';
+    SET default_transaction_isolation = 'read committed'; SET array_nulls = on; SET xmloption = content;
+    SET transform_null_equals = off; SET quote_all_identifiers = off; SET backslash_quote = safe_encoding;
     SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('statement_timeout', 'lock_timeout',
         'transaction_timeout', 'idle_session_timeout', 'idle_in_transaction_session_timeout')";
 
 /// The settings of the source's sessions that others open: pg_dump and the subscription.
-const SOURCE_OPTIONS: &str =
-    "-c statement_timeout=0 -c row_security=off -c lc_monetary=C -c standard_conforming_strings=on";
+const SOURCE_OPTIONS: &str = "-c statement_timeout=0 -c row_security=off -c lc_monetary=C \
+    -c standard_conforming_strings=on -c array_nulls=on -c quote_all_identifiers=off";
 
 /// libpq's environment variables, and the options whose defaults they set.
-const ENVIRONMENT: [(&str, &str); 11] = [
+const ENVIRONMENT: [(&str, &str); 7] = [
     ("PGHOST", "host"),
     ("PGPORT", "port"),
     ("PGUSER", "user"),
@@ -44,10 +51,6 @@ const ENVIRONMENT: [(&str, &str); 11] = [
     ("PGPASSFILE", "passfile"),
     ("PGDATABASE", "dbname"),
     ("PGOPTIONS", "options"),
-    ("PGSSLMODE", "sslmode"),
-    ("PGSSLROOTCERT", "sslrootcert"),
-    ("PGSSLCERT", "sslcert"),
-    ("PGSSLKEY", "sslkey"),
 ];
 
 /// Returns whether an error is that of a lost connection or of a failover, after which another attempt may succeed.
@@ -108,47 +111,74 @@ fn add_defaults(connection: &mut ConnectionString, is_wanted: impl Fn(&str) -> b
 fn source_connection(dsn: &str) -> anyhow::Result<ConnectionString> {
     let mut connection = ConnectionString::parse(dsn)?;
     add_defaults(&mut connection, |_| true);
+    connection.add_tls_variables();
     if connection.get("hostaddr").is_none() {
         set_default(&mut connection, "host", "localhost");
     }
-    connection.set("options", format!("{} {SOURCE_OPTIONS}", connection.get("options").unwrap_or_default()).trim());
     Ok(connection)
+}
+
+fn add_source_options(connection: &mut ConnectionString) {
+    connection.set("options", format!("{} {SOURCE_OPTIONS}", connection.get("options").unwrap_or_default()).trim());
+}
+
+/// Returns what identifies a server, whatever its address.
+async fn system_id(client: &Client) -> anyhow::Result<String> {
+    Ok(query_texts(client, "SELECT system_identifier::text FROM pg_control_system()").await?.concat())
 }
 
 async fn is_flaredb(client: &Client) -> anyhow::Result<bool> {
     Ok(query_texts(client, "SELECT version()").await?.concat().contains("FlareDB"))
 }
 
-/// The PostgreSQL database that is being moved.
+/// The database that is being moved.
 pub(super) struct SourceDatabase {
     pub client: Client,
     /// The complete options of the connection, with the password.
     pub connection: ConnectionString,
     pub database: String,
     pub major_version: u32,
+    pub is_flaredb: bool,
+    /// The settings with which the session has begun.
+    pub initial_settings: Vec<InitialSetting>,
+    /// The server's system identifier.
+    pub system_id: String,
     /// Identifies the database, whatever its name and address: the server's system identifier and the database's oid.
     pub id: String,
 }
 
 impl SourceDatabase {
-    pub async fn connect(dsn: &str) -> anyhow::Result<SourceDatabase> {
+    /// Connects to `database`, or else to the one that `dsn` names.
+    pub async fn connect(dsn: &str, database: Option<&str>) -> anyhow::Result<SourceDatabase> {
         let mut connection = source_connection(dsn).context("--from")?;
+        if let Some(database) = database {
+            connection.set("dbname", database);
+        }
         add_password(&mut connection);
         let client = connection.connect().await.context("connecting to the source")?;
-        ensure!(!is_flaredb(&client).await?, "--from names a FlareDB cluster; to copy one, use a backup");
 
-        let query = "SELECT current_setting('server_version_num')::oid, session_user::text, datname::text,
-                            system_identifier || '/' || oid
-                     FROM pg_catalog.pg_database, pg_catalog.pg_control_system() WHERE datname = current_database()";
-        let row = client.query_one(query, &[]).await?;
-        let major_version = row.try_get::<_, u32>(0)? / 10_000;
-        ensure!(major_version >= OLDEST_VERSION, "the source must be PostgreSQL {OLDEST_VERSION} or later");
+        let initial_settings = settings::read_initial(&client).await?;
         client.batch_execute(SESSION_SETTINGS).await?;
+        let query = "SELECT current_setting('server_version_num')::int4, session_user::text, datname::text, oid::text
+                     FROM pg_database WHERE datname = current_database()";
+        let row = client.query_one(query, &[]).await?;
+        let major_version = row.try_get::<_, i32>(0)?.unsigned_abs() / 10_000;
+        ensure!(major_version >= OLDEST_VERSION, "the source must be PostgreSQL {OLDEST_VERSION} or later");
+
+        let is_flaredb = is_flaredb(&client).await?;
+        ensure!(
+            !is_flaredb || major_version >= OLDEST_FLAREDB_DIALECT,
+            "the source has a cluster version before 4: run `flaredb ctl cluster finalize-upgrade` there first"
+        );
 
         let database: String = row.try_get(2)?;
         connection.set("user", row.try_get::<_, String>(1)?);
         connection.set("dbname", database.clone());
-        Ok(SourceDatabase { client, connection, database, major_version, id: row.try_get(3)? })
+        add_source_options(&mut connection);
+
+        let system_id = system_id(&client).await?;
+        let id = format!("{system_id}/{}", row.try_get::<_, &str>(3)?);
+        Ok(SourceDatabase { client, connection, database, major_version, is_flaredb, initial_settings, system_id, id })
     }
 
     /// Returns how the cluster's nodes reach the source: by `dsn`, or else as this command does.
@@ -158,6 +188,7 @@ impl SourceDatabase {
         connection.set("dbname", self.database.clone());
         set_default(&mut connection, "user", self.connection.get("user").unwrap_or_default());
         add_password(&mut connection);
+        add_source_options(&mut connection);
         Ok(connection)
     }
 
@@ -197,6 +228,7 @@ pub(super) struct ClusterConnection {
     connection: ConnectionString,
     /// The name of the target database.
     pub database: String,
+    pub system_id: String,
 }
 
 impl ClusterConnection {
@@ -221,11 +253,21 @@ impl ClusterConnection {
 
         client.batch_execute(SESSION_SETTINGS).await?;
         take_advisory_lock(&client, &format!("into {database}")).await?;
-        Ok(ClusterConnection { client, connection, database })
+        let system_id = system_id(&client).await?;
+        Ok(ClusterConnection { client, connection, database, system_id })
     }
 
     /// Connects to a database of the cluster.
     pub async fn open(&self, database: &str) -> anyhow::Result<TargetDatabase> {
+        self.open_locked(database, &format!("within {database}")).await
+    }
+
+    /// Connects to `postgres`, for the statements that concern no database.
+    pub async fn open_for_whole_cluster(&self) -> anyhow::Result<TargetDatabase> {
+        self.open_locked("postgres", "the whole cluster").await
+    }
+
+    async fn open_locked(&self, database: &str, subject: &str) -> anyhow::Result<TargetDatabase> {
         let mut connection = self.connection.clone();
         connection.set("dbname", database);
 
@@ -242,7 +284,7 @@ impl ClusterConnection {
         let client = connection.connect_with_notices(keep).await.context("connecting to the cluster")?;
         client.batch_execute(SESSION_SETTINGS).await?;
         client.batch_execute("SET session_replication_role = replica").await?;
-        take_advisory_lock(&client, &format!("within {database}")).await?;
+        take_advisory_lock(&client, subject).await?;
         Ok(TargetDatabase { client, database: database.to_owned(), notices })
     }
 
@@ -264,43 +306,15 @@ impl ClusterConnection {
 
     /// Creates an empty database, and connects to it.
     pub async fn create(&self, database: &str, locale: &Locale) -> anyhow::Result<TargetDatabase> {
-        let create = format!("CREATE DATABASE {} TEMPLATE template0 {}", escape_identifier(database), locale.0);
+        let clause = &locale.clause;
+        let create = format!("CREATE DATABASE {} TEMPLATE template0 {clause}", escape_identifier(database));
         self.client.batch_execute(&create).await.with_context(|| {
             format!(
-                "creating a database with {}; to use another locale, create \"{}\" yourself",
-                locale.0, self.database
+                "creating a database with {clause}; to use another locale, create \"{}\" yourself and add \
+                 --accept-locale",
+                self.database
             )
         })?;
         self.open(database).await
-    }
-}
-
-/// The options of CREATE DATABASE that choose a database's locale.
-#[derive(PartialEq, Eq)]
-pub(super) struct Locale(pub String);
-
-impl Locale {
-    /// Returns the locale of a database, or `None` if there is no such database.
-    pub async fn of(client: &Client, database: &str) -> anyhow::Result<Option<Locale>> {
-        // The columns about ICU and the built-in provider differ between the versions of PostgreSQL.
-        let query = "SELECT d->>'datcollate', d->>'datctype', d->>'datlocprovider',
-                            coalesce(d->>'datlocale', d->>'daticulocale', '')
-                     FROM (SELECT to_jsonb(own) AS d FROM pg_database AS own WHERE datname::text = $1) AS found";
-        let Some(row) = client.query_opt(query, &[&database]).await? else { return Ok(None) };
-
-        let [collate, ctype, other] = [0, 1, 3].map(|at| row.try_get::<_, &str>(at).map(escape_literal));
-        let clause = match row.try_get::<_, Option<&str>>(2)? {
-            Some("i") => {
-                format!("LC_COLLATE {} LC_CTYPE {} LOCALE_PROVIDER icu ICU_LOCALE {}", collate?, ctype?, other?)
-            }
-            // The built-in provider sorts by code points.
-            Some("b") => format!("LC_COLLATE 'C' LC_CTYPE {}", ctype?),
-            _ => format!("LC_COLLATE {} LC_CTYPE {}", collate?, ctype?),
-        };
-        Ok(Some(Locale(clause)))
-    }
-
-    pub async fn of_source(source: &SourceDatabase) -> anyhow::Result<Locale> {
-        Locale::of(&source.client, &source.database).await?.context("the source's database was renamed")
     }
 }

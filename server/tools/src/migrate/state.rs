@@ -7,8 +7,12 @@ use uuid::Uuid;
 
 use super::servers::{TargetDatabase, digest};
 
-/// The name of the setting.
+/// The start of the names of the settings.
+pub(super) const SETTING_PREFIX: &str = "flaredb_migrate.";
+/// The setting with the state of a database's migration.
 pub(super) const SETTING: &str = "flaredb_migrate.state";
+/// The setting of the database `postgres` with the state of what belongs to no database.
+pub(super) const CLUSTER_SETTING: &str = "flaredb_migrate.cluster";
 /// The start of the names of a migration's publication, slot and subscription.
 pub(super) const NAME_PREFIX: &str = "flaredb_migrate_";
 
@@ -72,19 +76,28 @@ impl State {
 
     /// Returns the state of the migration into `target`, or `None` if none has begun.
     pub async fn read(target: &TargetDatabase) -> anyhow::Result<Option<State>> {
+        State::read_from(target, SETTING).await
+    }
+
+    /// Returns the state in the setting `name` of `target`.
+    pub async fn read_from(target: &TargetDatabase, name: &str) -> anyhow::Result<Option<State>> {
         let query = "SELECT setconfig FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase
                      WHERE datname = current_database() AND setrole = 0";
         let Some(row) = target.client.query_opt(query, &[]).await? else { return Ok(None) };
         let settings: Vec<String> = row.try_get(0)?;
-        let stored = settings.iter().find_map(|setting| setting.strip_prefix(SETTING)?.strip_prefix('='));
-        stored.map(|text| State::decode(text).with_context(|| format!("the setting {SETTING} is damaged"))).transpose()
+        let stored = settings.iter().find_map(|setting| setting.strip_prefix(name)?.strip_prefix('='));
+        stored.map(|text| State::decode(text).with_context(|| format!("the setting {name} is damaged"))).transpose()
     }
 
-    /// Stores the state, in the target's open transaction if there is one.
-    pub async fn write(&self, target: &TargetDatabase) -> anyhow::Result<()> {
+    /// Returns the statement that stores the state in the setting `name` of `target`.
+    pub fn statement(&self, target: &TargetDatabase, name: &str) -> String {
         let database = escape_identifier(&target.database);
-        let value = escape_literal(&self.encode());
-        Ok(target.client.batch_execute(&format!("ALTER DATABASE {database} SET {SETTING} = {value}")).await?)
+        format!("ALTER DATABASE {database} SET {name} = {}", escape_literal(&self.encode()))
+    }
+
+    /// Stores the state of the migration into `target`.
+    pub async fn write(&self, target: &TargetDatabase) -> anyhow::Result<()> {
+        Ok(target.client.batch_execute(&self.statement(target, SETTING)).await?)
     }
 }
 

@@ -121,9 +121,9 @@ async fn migrate_reads_the_password_file_as_psql_does() {
     };
     run("600", &format!("psql -Xw -c SELECT {source}")).unwrap();
 
-    // The command sees what the source is only after its login.
+    // The command sees that both are one cluster only after its logins.
     let migrate = format!("$FLAREDB migrate --check --from {source} --to {address}");
-    for (mode, message) in [("600", "names a FlareDB cluster"), ("644", "chmod 600")] {
+    for (mode, message) in [("600", "name the same cluster"), ("644", "chmod 600")] {
         let error = run(mode, &migrate).unwrap_err().to_string();
         assert!(error.contains(message), "{error}");
     }

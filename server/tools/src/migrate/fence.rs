@@ -1,0 +1,248 @@
+//! The fence: what keeps the application from writing to the source from the cut-over on.
+//!
+//! It has three parts, none of which needs a superuser, and all of which outlast this command:
+//!
+//! - The database gets `default_transaction_read_only`, which also covers sequences and DDL.
+//! - The sessions that began without that setting are ended.
+//! - Each table gets a trigger that refuses every statement which writes, because a client may ask for
+//!   `BEGIN READ WRITE`. Creating it waits for the table's open and prepared writers, so none can commit afterwards.
+//!
+//! The triggers' function has a schema of its own, so one DROP removes them all. The schema's comment is the value
+//! that the database had for the setting.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use kv::{Clock, MonotonicClock};
+use platform::clock::SystemClock;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use tokio_postgres::error::SqlState;
+
+use super::{
+    extensions::HAS_USER_ROWS,
+    servers::{POLL_PAUSE, SourceDatabase, digest, query_texts},
+    state::{self, State},
+    tables,
+};
+
+/// The start of the name of a fence's schema and triggers.
+pub(super) const NAME_PREFIX: &str = "flaredb_fence_";
+/// The setting that makes new sessions read-only.
+pub(super) const READ_ONLY: &str = "default_transaction_read_only";
+/// How long the fence waits for a session or a transaction to end. The application cannot write meanwhile.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// Selects the tables that get a trigger, if they have a user's rows. The scheduler of `pg_cron` would not survive one.
+const FENCED: &str = "c.relkind IN ('r', 'p') AND NOT (n.nspname = 'cron' AND c.relname = 'job_run_details')";
+
+/// Selects the other clients of this database: the process id, a description, and whether the role is a superuser.
+/// Only privileged roles see the type of another role's process.
+const CLIENTS: &str = "
+    SELECT pid, format('process %s of the role %I', pid, rolname), rolsuper
+    FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
+    WHERE datname = current_database() AND pid <> pg_backend_pid()
+      AND coalesce(backend_type, 'client backend') = 'client backend'
+      AND pid NOT IN (SELECT pid FROM pg_stat_replication)";
+
+const PREPARED: &str = "SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()";
+
+/// Selects the subscriptions that write to this database. They fire no triggers for statements.
+const SUBSCRIPTIONS: &str = "SELECT quote_ident(subname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
+                             WHERE datname = current_database() AND subenabled";
+
+/// Selects the database's own value of [`READ_ONLY`].
+const OWN_VALUE: &str = "
+    SELECT split_part(setting, '=', 2) FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase,
+         unnest(setconfig) AS setting
+    WHERE datname = current_database() AND setrole = 0 AND starts_with(setting, 'default_transaction_read_only=')";
+
+/// Returns the privileges that the source's role lacks for a fence, as sentences.
+pub(super) async fn missing_privileges(source: &SourceDatabase) -> anyhow::Result<Vec<String>> {
+    let query = "SELECT format('The source''s role must own the database %I, or be a member of its owner, to make it \
+                                read-only at the cut-over.', datname)
+                 FROM pg_database WHERE datname = current_database() AND NOT pg_has_role(datdba, 'USAGE')";
+    let mut problems = query_texts(&source.client, query).await?;
+
+    let is_foreign = format!("{FENCED} AND {HAS_USER_ROWS} AND NOT pg_has_role(c.relowner, 'USAGE')");
+    for table in tables::relations(&source.client, &is_foreign).await? {
+        problems.push(format!("The source's role must own {table}, or be a member of its owner."));
+    }
+    Ok(problems)
+}
+
+/// Returns whether any migration has fenced the source.
+pub(super) async fn exists(source: &SourceDatabase) -> anyhow::Result<bool> {
+    let query = format!("SELECT '' FROM pg_namespace WHERE starts_with(nspname, '{NAME_PREFIX}')");
+    Ok(!query_texts(&source.client, &query).await?.is_empty())
+}
+
+/// The fence of one migration.
+pub(super) struct Fence<'a> {
+    source: &'a SourceDatabase,
+    name: String,
+}
+
+impl<'a> Fence<'a> {
+    pub fn new(source: &'a SourceDatabase, state: &State) -> Self {
+        Fence { source, name: state.name.replacen(state::NAME_PREFIX, NAME_PREFIX, 1) }
+    }
+
+    /// Returns the statements that remove the fence, or `None` if there is none.
+    async fn removal(&self) -> anyhow::Result<Option<String>> {
+        let query = "SELECT obj_description(oid, 'pg_namespace') FROM pg_namespace WHERE nspname::text = $1";
+        let Some(row) = self.source.client.query_opt(query, &[&self.name]).await? else { return Ok(None) };
+
+        let action = match row.try_get::<_, Option<&str>>(0)? {
+            Some(value) => format!("SET {READ_ONLY} = {}", escape_literal(value)),
+            None => format!("RESET {READ_ONLY}"),
+        };
+        let database = escape_identifier(&self.source.database);
+        Ok(Some(format!(
+            "BEGIN READ WRITE; DROP SCHEMA {} CASCADE; ALTER DATABASE {database} {action}; COMMIT;",
+            self.name
+        )))
+    }
+
+    /// Says whether the source takes writes, and if not, how to change that.
+    pub async fn print(&self) -> anyhow::Result<()> {
+        let database = &self.source.database;
+        match self.removal().await? {
+            Some(removal) => println!(
+                "The source's \"{database}\" is read-only. To undo that, run the command with --abort, or run this \
+                 there and let the clients connect again:\n  {removal}"
+            ),
+            None => println!("Warning: the source's \"{database}\" takes writes, and they are not copied."),
+        }
+        Ok(())
+    }
+
+    /// Makes the source read-only. After it, no transaction can commit a change of a table. It can be repeated, and
+    /// may leave a part of the fence when it fails.
+    pub async fn raise(&self) -> anyhow::Result<()> {
+        let subscriptions = query_texts(&self.source.client, SUBSCRIPTIONS).await?;
+        ensure!(subscriptions.is_empty(), "disable the source's subscriptions first: {}", subscriptions.join(", "));
+
+        self.make_read_only().await.context("making the source read-only")?;
+        self.print().await?;
+
+        let staying = self.end_sessions().await?;
+        ensure!(
+            staying.is_empty(),
+            "these clients are connected to the source, and could still write: {}. Stop them, or grant \
+             pg_signal_backend to the source's role, and run the command again",
+            staying.join(", ")
+        );
+
+        self.await_prepared_transactions().await?;
+        self.create_triggers().await?;
+        // A client may have prepared one for itself while the triggers were created.
+        self.await_prepared_transactions().await
+    }
+
+    /// Removes the fence, if there is one.
+    pub async fn lift(&self) -> anyhow::Result<()> {
+        let Some(removal) = self.removal().await? else { return Ok(()) };
+        self.source.client.batch_execute(&removal).await.context("making the source writable")?;
+        println!("The source's \"{}\" takes writes again.", self.source.database);
+
+        // A session keeps the setting with which it began.
+        let staying = self.end_sessions().await?;
+        if !staying.is_empty() {
+            println!("Warning: these clients may stay read-only until they connect again: {}.", staying.join(", "));
+        }
+        Ok(())
+    }
+
+    async fn make_read_only(&self) -> anyhow::Result<()> {
+        let name = &self.name;
+        let client = &self.source.client;
+        let database = escape_identifier(&self.source.database);
+        let mut script = format!("ALTER DATABASE {database} SET {READ_ONLY} = on;");
+
+        if self.removal().await?.is_none() {
+            let former = query_texts(client, OWN_VALUE).await?;
+            let former = former.first().map_or_else(|| "NULL".to_owned(), |value| escape_literal(value));
+            script.push_str(&format!(
+                "CREATE SCHEMA {name}; COMMENT ON SCHEMA {name} IS {former};
+                 CREATE FUNCTION {name}.refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+                     RAISE read_only_sql_transaction USING MESSAGE = 'flaredb migrate has made this database read-only',
+                         HINT = 'Connect to the cluster that it has moved to.';
+                 END$$"
+            ));
+        }
+        client.batch_execute(&script).await?;
+
+        // The function runs with the rights of each writer, so it must not be one that another role has put there.
+        let own = format!("SELECT '' FROM pg_namespace WHERE nspname = '{name}' AND pg_get_userbyid(nspowner) = user");
+        ensure!(!query_texts(client, &own).await?.is_empty(), "the schema {name} belongs to another role");
+        Ok(())
+    }
+
+    /// Ends the sessions of the other clients, and returns those that stay. The superusers whom the source's role
+    /// cannot touch are left out: on a managed service, they are its own agents.
+    async fn end_sessions(&self) -> anyhow::Result<Vec<String>> {
+        let client = &self.source.client;
+        let mut staying = Vec::new();
+        let mut ending: Vec<i32> = Vec::new();
+        for row in client.query(CLIENTS, &[]).await? {
+            let pid = row.try_get(0)?;
+            match client.execute("SELECT pg_terminate_backend($1::int4)", &[&pid]).await {
+                Ok(_) => ending.push(pid),
+                Err(error) if error.code() != Some(&SqlState::INSUFFICIENT_PRIVILEGE) => return Err(error.into()),
+                Err(_) if row.try_get::<_, bool>(2)? => {}
+                Err(_) => staying.push(row.try_get(1)?),
+            }
+        }
+
+        let deadline = SystemClock.now() + PATIENCE;
+        loop {
+            let rows = client.query(&format!("{CLIENTS} AND pid = ANY ($1::int4[])"), &[&ending]).await?;
+            if rows.is_empty() || SystemClock.now() >= deadline {
+                for row in rows {
+                    staying.push(row.try_get(1)?);
+                }
+                return Ok(staying);
+            }
+            SystemClock.sleep(POLL_PAUSE).await;
+        }
+    }
+
+    async fn await_prepared_transactions(&self) -> anyhow::Result<()> {
+        let deadline = SystemClock.now() + PATIENCE;
+        loop {
+            let prepared = query_texts(&self.source.client, PREPARED).await?;
+            if prepared.is_empty() {
+                return Ok(());
+            }
+            if SystemClock.now() >= deadline {
+                bail!("commit or roll back the source's prepared transactions first: {}", prepared.join(", "));
+            }
+            SystemClock.sleep(POLL_PAUSE).await;
+        }
+    }
+
+    async fn create_triggers(&self) -> anyhow::Result<()> {
+        let name = &self.name;
+        let client = &self.source.client;
+        let is_open = format!(
+            "{FENCED} AND {HAS_USER_ROWS}
+             AND c.oid NOT IN (SELECT tgrelid FROM pg_trigger WHERE starts_with(tgname, '{name}') AND tgenabled = 'A')"
+        );
+
+        // Each table gets a transaction of its own, so that the fence never holds one lock while it awaits another.
+        for table in tables::relations(client, &is_open).await? {
+            let quoted = table.quoted();
+            // FlareDB takes a trigger with the name of its parent's for a copy of that.
+            let trigger = format!("{name}_{}", digest(&quoted));
+            let script = format!(
+                "SET LOCAL lock_timeout = '{}s';
+                 CREATE OR REPLACE TRIGGER {trigger} BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {quoted}
+                     FOR EACH STATEMENT EXECUTE FUNCTION {name}.refuse();
+                 ALTER TABLE ONLY {quoted} ENABLE ALWAYS TRIGGER {trigger}",
+                PATIENCE.as_secs()
+            );
+            client.batch_execute(&script).await.with_context(|| format!("making {table} read-only"))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,207 @@
+//! What `--all` moves beside the databases: the roles, the configuration, and the KV service.
+//!
+//! The roles and the settings go first, so that the databases are loaded under the source's placement. The login rules
+//! go last, because they may shut this command out. Each of the two commits stores a [`State`] for the cluster.
+
+use anyhow::{Context, ensure};
+use postgres_protocol::escape::escape_identifier;
+
+use super::{
+    MigrateOptions,
+    login_rules::LoginRules,
+    namespaces::{self, KvService},
+    report::AssessmentReport,
+    schema::{self, PasswordTransfer},
+    script::Statement,
+    servers::{SourceDatabase, TargetDatabase, query_texts},
+    settings::{self, Inherited, StoredSettings, Values},
+    state::{CLUSTER_SETTING, Phase, State},
+    tables::IS_USER_RELATION,
+};
+
+/// Selects the databases, and whether each takes connections.
+const DATABASES: &str = "SELECT datname::text, datallowconn FROM pg_database WHERE datname <> 'template0' ORDER BY 1";
+
+/// Selects a row if users have created anything in the current database. `{USER}` stands for the condition on the
+/// schema `n`.
+const USER_OBJECTS: &str = "
+    SELECT '' FROM pg_namespace n WHERE {USER} AND (nspname <> 'public' OR n.oid IN (
+        SELECT relnamespace FROM pg_class UNION ALL SELECT pronamespace FROM pg_proc
+        UNION ALL SELECT typnamespace FROM pg_type UNION ALL SELECT collnamespace FROM pg_collation))
+    UNION ALL SELECT '' FROM pg_extension WHERE extname <> 'plpgsql'
+    UNION ALL SELECT '' FROM pg_largeobject_metadata LIMIT 1";
+
+const NAMESPACE_GRANTS: &str = "
+    SELECT format('GRANT %s ON NAMESPACE %I TO %s',
+                  concat_ws(', ', CASE WHEN may_select THEN 'SELECT' END, CASE WHEN may_update THEN 'UPDATE' END),
+                  namespace, CASE grantee WHEN 'PUBLIC' THEN grantee ELSE quote_ident(grantee) END)
+    FROM flaredb.namespace_grants WHERE may_select OR may_update ORDER BY 1";
+
+/// Returns whether users have created anything in the source's database.
+pub(super) async fn has_user_objects(source: &SourceDatabase) -> anyhow::Result<bool> {
+    Ok(!query_texts(&source.client, &USER_OBJECTS.replace("{USER}", IS_USER_RELATION)).await?.is_empty())
+}
+
+/// Returns the names of the databases to move. `template1` is one of them only if it has been added to.
+pub(super) async fn databases(source: &SourceDatabase, options: &MigrateOptions) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for row in source.client.query(DATABASES, &[]).await? {
+        let name: String = row.try_get(0)?;
+        if options.exclude_database.contains(&name) {
+            continue;
+        }
+
+        let advice = format!("to leave the database \"{name}\" out, use --exclude-database");
+        ensure!(row.try_get::<_, bool>(1)?, "a database of the source takes no connections; {advice}");
+        if name == "template1" {
+            let template = SourceDatabase::connect(&options.from, Some(&name)).await.context(advice)?;
+            if !has_user_objects(&template).await? {
+                continue;
+            }
+        }
+        names.push(name);
+    }
+
+    ensure!(!names.is_empty(), "--exclude-database leaves no database to move");
+    Ok(names)
+}
+
+/// The part of a migration that belongs to no database.
+pub(super) struct WholeCluster<'a> {
+    /// Any database of the source.
+    source: &'a SourceDatabase,
+    /// The cluster's database `postgres`.
+    target: TargetDatabase,
+    /// `None` before the roles and the settings are copied.
+    state: Option<State>,
+}
+
+impl<'a> WholeCluster<'a> {
+    pub async fn open(source: &'a SourceDatabase, target: TargetDatabase) -> anyhow::Result<Self> {
+        let state = State::read_from(&target, CLUSTER_SETTING).await?;
+        let is_same = state.as_ref().is_none_or(|state| state.source == source.system_id);
+        ensure!(is_same, "the cluster was migrated from another source");
+        Ok(WholeCluster { source, target, state })
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.state.is_some()
+    }
+
+    /// Returns the KV services of the source and of the target.
+    async fn kv_services(&self, options: &MigrateOptions) -> anyhow::Result<(KvService, KvService)> {
+        let source_certs = options.from_certs_dir.as_deref();
+        let source = KvService::connect(&self.source.client, options.from_endpoint.as_deref(), source_certs).await?;
+        let target_certs = options.to_certs_dir.as_deref();
+        let target = KvService::connect(&self.target.client, options.to_endpoint.as_deref(), target_certs).await?;
+        Ok((source, target))
+    }
+
+    /// Returns the statements that copy the roles, the settings and the grants on namespaces, and remarks about them.
+    async fn first_statements(&self) -> anyhow::Result<(Vec<Statement>, Vec<String>)> {
+        let (mut statements, _) = schema::create_role_statements(self.source, &self.target).await?;
+        let inherited = Inherited::read(self.source, &self.target.client).await?;
+        let mut of_all_roles = StoredSettings::read(&self.source.client).await?.of(None, false);
+
+        // PostgreSQL's files have much that the cluster has no use for.
+        let mut of_system = settings::file_settings(&self.source.client).await?.unwrap_or_default();
+        if self.source.is_flaredb {
+            let grants = query_texts(&self.source.client, NAMESPACE_GRANTS).await?;
+            statements.extend(grants.into_iter().map(Statement::new));
+        } else {
+            let known = query_texts(&self.target.client, "SELECT lower(name) FROM pg_settings").await?;
+            of_system.retain(|name, _| name.starts_with("cron.") && known.contains(name));
+            for (name, value) in &inherited.to_copy {
+                let is_of_system = known.contains(name) && !of_all_roles.contains_key(name);
+                let level = if is_of_system { &mut of_system } else { &mut of_all_roles };
+                level.insert(name.clone(), value.clone());
+            }
+        }
+
+        for (subject, values) in [("SYSTEM", &of_system), ("ROLE ALL", &of_all_roles)] {
+            statements.extend(values.iter().map(|(name, value)| settings::assignment(subject, name, value)));
+        }
+        let moved = Values::from_iter(of_system.into_iter().chain(of_all_roles));
+        Ok((statements, inherited.remarks(&moved)))
+    }
+
+    async fn login_rules(&self) -> anyhow::Result<LoginRules> {
+        if self.source.is_flaredb { LoginRules::read(self.source).await } else { Ok(LoginRules::default()) }
+    }
+
+    /// Tries all statements in a transaction that is rolled back.
+    pub async fn assess(&self, options: &MigrateOptions) -> anyhow::Result<AssessmentReport> {
+        let (mut statements, mut remarks) = self.first_statements().await?;
+        let rules = self.login_rules().await?;
+        statements.extend(rules.statements);
+
+        self.target.client.batch_execute("BEGIN").await?;
+        let mut diagnostics = schema::try_statements(&self.target, &statements).await?;
+        self.target.client.batch_execute("ROLLBACK").await?;
+        diagnostics.refusals.extend(rules.refusals);
+
+        let mut blockers = Vec::new();
+        if PasswordTransfer::between(self.source, &self.target.client).await? == PasswordTransfer::Unused {
+            blockers.push("The source's roles have passwords. Give the cluster's role postgres one first.".to_owned());
+        }
+
+        if self.source.is_flaredb {
+            let advice = "to list the KV namespaces, --from-endpoint, --to-endpoint, --from-certs-dir and \
+                          --to-certs-dir say how to reach the gRPC ports";
+            let (source, target) = self.kv_services(options).await?;
+            let present = target.namespaces().await.context(advice)?;
+            for namespace in source.namespaces().await.context(advice)? {
+                let name = escape_identifier(&namespace.name);
+                if !self.has_begun() && present.iter().any(|other| other.name == namespace.name) {
+                    blockers.push(format!("The cluster has the KV namespace {name} already."));
+                }
+                remarks.push(format!("The KV namespace {name} is copied at the cut-over. Stop its writers yourself."));
+            }
+            remarks.push("The backup schedule is not moved. The new backups need a location of their own.".to_owned());
+        } else {
+            remarks.push("pg_hba.conf and pg_ident.conf are not moved. Set the login rules yourself.".to_owned());
+        }
+
+        let subject = "The roles and the settings of the server are moved.".to_owned();
+        Ok(AssessmentReport { subject, blockers, diagnostics, remarks, ..AssessmentReport::default() })
+    }
+
+    /// Copies the roles and the settings, unless an earlier run has.
+    pub async fn begin(&mut self, options: &MigrateOptions) -> anyhow::Result<()> {
+        if self.has_begun() {
+            return Ok(());
+        }
+
+        println!("Loading the roles and the settings.");
+        let (statements, _) = self.first_statements().await?;
+        let state = State::new(&self.source.system_id, "-".to_owned());
+        let marker = state.statement(&self.target, CLUSTER_SETTING);
+        schema::commit(&self.target, &statements, &marker, options.skip_refused).await?;
+        self.state = Some(state);
+        Ok(())
+    }
+
+    /// Returns the state, unless the migration is complete. The application may then have written to the cluster.
+    fn unfinished(&self) -> Option<&State> {
+        self.state.as_ref().filter(|state| state.phase != Phase::Complete)
+    }
+
+    /// Copies the keys and values of the KV service.
+    pub async fn cut_over(&self, options: &MigrateOptions) -> anyhow::Result<()> {
+        if self.source.is_flaredb && self.unfinished().is_some() {
+            let (source, target) = self.kv_services(options).await?;
+            namespaces::copy(&source, &target, options.quiet_period).await?;
+        }
+        Ok(())
+    }
+
+    /// Sets the login rules.
+    pub async fn finish(&self, options: &MigrateOptions) -> anyhow::Result<()> {
+        let Some(state) = self.unfinished() else { return Ok(()) };
+        let rules = self.login_rules().await?;
+        ensure!(options.skip_refused || rules.refusals.is_empty(), "{}", rules.refusals.concat());
+
+        let marker = State { phase: Phase::Complete, ..state.clone() }.statement(&self.target, CLUSTER_SETTING);
+        schema::commit(&self.target, &rules.statements, &marker, options.skip_refused).await
+    }
+}
