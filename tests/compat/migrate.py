@@ -303,6 +303,8 @@ def pauses(migration, _):
                     print(f"{style.format(number)};\n\\echo done", file=session.stdin, flush=True)
                     if session.stdout.readline() != "done\n":
                         refused.add(number)
+                        if "PREPARE" in style:
+                            subprocess.run([*command, "-c", f"ROLLBACK PREPARED 'p{number}'"], capture_output=True)
                         break
                     acknowledged.add(number)
                     if stop.wait(PAUSE_SECONDS - time.time() % PAUSE_SECONDS if count % 20 == 0 else 0):
@@ -395,7 +397,7 @@ def objects(migration, _):
     migration.run("--abort makes the source writable", ["--abort"], True, "takes writes again")
     migration.check_result()
     migration.check_same("the other objects are equal", OBJECT_QUERIES)
-    migration.run("another run changes nothing", ["--cut-over"], True, "is complete")
+    migration.run("another run is refused", ["--cut-over"], False, "writable since its cut-over")
     migration.run("a complete migration cannot be restarted", ["--restart"], False, "passed its cut-over")
     # This is the state after a kill just before the end.
     state = migration.target("SHOW flaredb_migrate.state").replace("complete", "verified")

@@ -231,7 +231,7 @@ def main():
         use(checks, target)
 
         target.kv("Write", {1: "strong", 2: {1: "plain", 2: "newer"}})
-        migrate(checks, "another run succeeds", source, target, "--cut-over", True, "is complete")
+        migrate(checks, "another run is refused", source, target, "--cut-over", False, "writable since its cut-over")
         checks.holds("and overwrites nothing", target.kv("Read", {1: "strong", 2: "plain"}).endswith(b"newer"))
     checks.end()
 

@@ -45,6 +45,18 @@ pub async fn check_target(nodes: &Nodes, point: &RestorePoint<'_>, allows_unencr
     Ok(())
 }
 
+/// Fails if `point` lacks the rows of a database.
+pub fn check_has_all_databases(point: &RestorePoint<'_>) -> anyhow::Result<()> {
+    let names = crate::cluster::missing_branches(point.catalog())?;
+    ensure!(
+        names.is_empty(),
+        "the backup lacks these branches, which were not filled at that time: {}\nRestore another time, or say \
+         --allow-loss to leave them out",
+        names.join(", ")
+    );
+    Ok(())
+}
+
 /// Restores `point` into a new cluster, or resumes doing so. Returns the names of the databases that are left out, or
 /// `None` if `point` was already restored there. Without `allows_misplaced`, fails before the first row if the stores for
 /// the placement constraints are lacking.

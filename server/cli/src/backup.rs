@@ -22,6 +22,7 @@ use platform::{clock::SystemClock, key_source::KeySource, stubs::admin_client::A
 use proto::{
     Timestamp,
     clock_history::ClockHistory,
+    version::Feature,
     wire::{BackupSchedule, BackupScheduleState, ClusterStatusRequest, StandbyState},
 };
 use serde_json::{Value, json};
@@ -171,6 +172,9 @@ pub struct RestoreOptions {
     /// Goes on if the backup is of an encrypted cluster, and this one stores its rows in plain text.
     #[arg(long)]
     allow_unencrypted: bool,
+    /// Goes on if the backup lacks the rows of a branch, as those of release 0.2 may. The branch is then left out.
+    #[arg(long, conflicts_with_all = ["database", "follow"])]
+    allow_loss: bool,
     #[command(flatten)]
     key: KeyOptions,
     #[command(flatten)]
@@ -356,7 +360,7 @@ fn render_schedule(state: &BackupScheduleState, history: &ClockHistory, output: 
 
     let fields = [
         ("place", json!(schedule.location)),
-        ("key_file", json!(Some(schedule.key_file).filter(|path| !path.is_empty()))),
+        ("key_file", json!(Some(&schedule.key_file).filter(|path| !path.is_empty()))),
         ("key_from_nodes", json!(schedule.uses_key_command)),
         ("every", duration(schedule.backup_interval_ms)),
         ("keep", duration(schedule.retention_ms)),
@@ -463,6 +467,9 @@ pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
     let response = promotion::promote(&nodes, source, allowances, &warn).await?;
 
     warn_of_left_out_databases(&response.left_out_databases);
+    for transaction in &response.lost_transactions {
+        warn(&format!("{transaction} is lost: end it with ROLLBACK PREPARED"));
+    }
     Ok(render_promotion(&response.state.unwrap_or_default(), options.output))
 }
 
@@ -474,6 +481,16 @@ async fn follow(options: RestoreOptions) -> anyhow::Result<String> {
         Allowances { misplaced: options.allow_misplaced, unencrypted: options.allow_unencrypted, loss: false };
     let state = LogApplier::new(&nodes, &storage, allowances, &warn).follow().await?;
     Ok(render_promotion(&state, options.output))
+}
+
+fn note_paused_jobs(resume_statement: &str, cluster_version: u32) {
+    if cluster_version < Feature::PausedJobs.since() {
+        eprintln!("note: ttl_pause is set on each table with TTL, and no subscription runs");
+        eprintln!("note: cron jobs rest only while cron.launch_active_jobs is off, until the upgrade is finalized");
+        return;
+    }
+    eprintln!("note: any cron jobs and row-level TTL are paused, and no subscription runs");
+    eprintln!("note: to resume the jobs: {resume_statement};");
 }
 
 /// Restores a cluster or one database. Nothing is changed before all files have been checked.
@@ -493,7 +510,11 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
     };
     let point = RestorePoint::open(&storage, &plan).await?;
     backup::restore::check_target(&nodes, &point, options.allow_unencrypted).await?;
+    if options.database.is_none() && !options.allow_loss {
+        backup::restore::check_has_all_databases(&point)?;
+    }
 
+    let cluster_version = nodes.cluster_version().await?;
     let outcome = match options.database.zip(options.new_name) {
         Some((database, new_name)) => {
             let restored =
@@ -502,11 +523,13 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
             for warning in &restored.warnings {
                 warn(warning);
             }
+            note_paused_jobs(&catalog::job_pause::resume_statement(&new_name), cluster_version);
             "restored"
         }
         None => match backup::restore(&nodes, &point, options.allow_misplaced).await? {
             Some(left_out_databases) => {
                 warn_of_left_out_databases(&left_out_databases);
+                note_paused_jobs("SELECT flaredb.resume_jobs()", cluster_version);
                 "restored"
             }
             None => "restored before, nothing was changed",

@@ -42,6 +42,8 @@ const NEXT_HOST_DELAY: Duration = Duration::from_secs(1);
 /// The idle time after which TCP probes the server, and the pause between the probes, unless the connection string asks
 /// for shorter ones. They end a wait for a first copy from a machine that has vanished.
 const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(5));
+/// How long the publisher may leave data unacknowledged, unless `tcp_user_timeout` says otherwise.
+const UNACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(60);
 const DEFAULT_PORT: u16 = 5432;
 const DEFAULT_USER: &str = "postgres";
 /// The SSLRequest message: its length, and the code 80877103.
@@ -135,7 +137,9 @@ impl HostCandidate<'_> {
             && !has_tls
             && let Host::Tcp(name) = self.host
         {
-            connection.plain_text_warning = plain_text_warning(name, tls_failure.as_deref());
+            let address =
+                self.address.as_deref().filter(|_| name == "localhost" || name.parse::<std::net::IpAddr>().is_ok());
+            connection.plain_text_warning = plain_text_warning(address.unwrap_or(name), tls_failure.as_deref());
         }
 
         let (expected, reason) = match self.config.get_target_session_attrs() {
@@ -180,6 +184,11 @@ impl HostCandidate<'_> {
             sockopt::set_tcp_keepidle(&socket, idle).map_err(connection_failure)?;
             sockopt::set_tcp_keepintvl(&socket, interval).map_err(connection_failure)?;
         }
+
+        // Keepalives never fire while status updates are unacknowledged.
+        let patience = self.config.get_tcp_user_timeout().copied().unwrap_or(UNACKNOWLEDGED_LIMIT);
+        sockopt::set_tcp_user_timeout(&socket, patience.as_millis().try_into().unwrap_or(u32::MAX))
+            .map_err(connection_failure)?;
 
         let Some(tls) = tls else { return Ok((Box::new(socket), None)) };
         if self.config.get_ssl_negotiation() != SslNegotiation::Direct {

@@ -387,7 +387,8 @@ impl Gateway {
         let unfilled =
             BTreeSet::from_iter(self.known_catalog().unfilled_branches().map(|(branch, _)| branch.unique_id()));
         let ended = BTreeSet::from_iter(fills.into_keys().filter(|branch| !unfilled.contains(branch)));
-        let kept = self.still_read_by_backups(&ended, &points).await?;
+        // Listed again, because a backup may have begun before one of these branches ended.
+        let kept = self.still_read_by_backups(&ended, &client.service_safe_points().await?).await?;
 
         for &branch in ended.difference(&kept) {
             client.remove_service_safe_point(&service_name(branch)).await?;

@@ -101,6 +101,7 @@ async fn the_cut_over_closes_the_source_without_a_superuser() {
     rows(&servers.source("shop", "keeper").await, &undo.replace("COMMIT", "DELETE FROM note; ROLLBACK")).await;
     servers.migrate(FROM, "--abort", true, &["takes writes again"]);
     rows(&servers.source("shop", "app").await, "INSERT INTO sale DEFAULT VALUES").await;
+    servers.migrate(FROM, "--cut-over", false, &["writable since its cut-over"]);
     servers.migrate(FROM, "--restart", false, &["passed its cut-over"]);
 }
 

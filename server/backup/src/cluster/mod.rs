@@ -143,6 +143,8 @@ fn check_has_all_databases(catalog: &SortedRun) -> SqlResult<()> {
 pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
     Box::pin(async move {
         store::sequence::flush_all(gateway.client()).await?;
+        // Asked before the snapshot: only a log from after the upgrade ends a name.
+        let has_prepared_names = prepared::are_names_allowed(gateway.client()).await?;
 
         let txn = gateway.client().begin().await?;
         pin_snapshot(gateway, txn.start_ts());
@@ -150,7 +152,7 @@ pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
         store::next_id(&txn).await?;
 
         let mut records = catalog_rows(&txn).await?;
-        if prepared::are_names_allowed(gateway.client()).await? {
+        if has_prepared_names {
             records.extend(prepared::backup_rows(gateway.client(), &txn).await?);
         }
         let records = permanent_catalog(records.iter().map(|(key, value)| (&key[..], &value[..])))?;

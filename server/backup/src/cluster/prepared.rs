@@ -15,7 +15,7 @@ use catalog::{
     },
 };
 use kv::{
-    Client, PreparedState, Txn,
+    Client, Txn,
     feed::{Change, FeedOptions},
 };
 use proto::{
@@ -36,11 +36,7 @@ pub(super) async fn are_names_allowed(client: &Client) -> SqlResult<bool> {
 pub(super) async fn backup_rows(client: &Client, snapshot: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
     let mut rows = Vec::new();
     for record in prepared::read(snapshot).await? {
-        let is_lost = match client.prepared_state(&record.txn()).await? {
-            PreparedState::Preparing | PreparedState::Prepared => true,
-            PreparedState::Ended(commit_ts) => commit_ts.is_some_and(|commit_ts| commit_ts > snapshot.start_ts()),
-        };
-        if is_lost {
+        if client.may_commit_above(&record.txn(), snapshot.start_ts()).await? {
             rows.push((lost_prepared::key(&record), lost_prepared::value(&record)));
         }
     }

@@ -15,7 +15,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     store::{
         self,
-        backup_schedule::{key, read_state},
+        backup_schedule::{key, read_state, verify_interval_ms},
     },
 };
 use futures::future::BoxFuture;
@@ -23,6 +23,7 @@ use gateway::Gateway;
 use kv::{CommitOptions, CommitTsFloor, Txn};
 use proto::{
     Timestamp,
+    version::Feature,
     wire::{BackupSchedule, BackupScheduleState},
 };
 
@@ -35,7 +36,7 @@ const CATCH_UP_MAX_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Returns the name of the service safe point of the schedule with this id.
 fn safe_point_service(id: u64) -> String {
-    format!("backup-{id}")
+    format!("{}{id}", gateway::branches::BACKUP_SERVICE_PREFIX)
 }
 
 fn check_intervals(schedule: &BackupSchedule) -> Result<(), &'static str> {
@@ -62,6 +63,13 @@ pub fn backup_schedule(gateway: &Gateway) -> BoxFuture<'_, SqlResult<Option<Back
 pub fn check_backup_schedule<'a>(gateway: &'a Gateway, schedule: &'a BackupSchedule) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
         check_intervals(schedule).map_err(|reason| SqlError::new(SqlState::INVALID_PARAMETER_VALUE, reason))?;
+        // A node of release 0.2 would drop the interval from the record.
+        let has_own_interval = verify_interval_ms(schedule) != verify_interval_ms(&BackupSchedule::default());
+        if has_own_interval && !gateway.config().pd.cluster_version().await?.allows(Feature::ClusterSettings) {
+            let message = "--verify-every needs a finalized upgrade";
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+
         gateway.check_not_standby("a backup schedule")?;
         store::check_no_restore(gateway.client()).await
     })

@@ -119,7 +119,9 @@ impl<'a> Search<'a> {
 
             let longer = [path, &[&issuer.certificate]].concat();
             let refusal = match self.check_issuer(issuer, last, path.len() - 1) {
-                Ok(()) if issuer.is_root => return Ok(Path(longer.into_iter().cloned().collect())),
+                Ok(()) if issuer.is_root && !self.has_trusted_issuer(&issuer.certificate) => {
+                    return Ok(Path(longer.into_iter().cloned().collect()));
+                }
                 Ok(()) => match self.complete(&longer, tried) {
                     Ok(found) => return Ok(found),
                     Err(refusal) => refusal,
@@ -132,6 +134,13 @@ impl<'a> Search<'a> {
         let unknown =
             || anyhow!("the issuer \"{}\" of the certificate \"{}\" is not trusted", last.issuer(), last.subject());
         Err(first_refusal.unwrap_or_else(unknown))
+    }
+
+    /// Returns whether a path goes on above a trusted certificate, so that the limits of its own issuer apply too.
+    fn has_trusted_issuer(&self, certificate: &X509Certificate<'_>) -> bool {
+        let above = certificate.issuer().as_raw();
+        above != certificate.subject().as_raw()
+            && self.issuers.iter().any(|other| other.is_root && other.certificate.subject().as_raw() == above)
     }
 
     /// Checks that `issuer` has signed `issued`, and had the right to. `depth` counts the CAs below the issuer.
@@ -159,6 +168,7 @@ impl<'a> Search<'a> {
             && list.last_update().timestamp() <= self.now
             && list.next_update().is_none_or(|next| self.now <= next.timestamp())
             && list.extensions().iter().all(|extension| !extension.critical)
+            && issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.crl_sign()))
             && is_signed_by(list.as_raw(), issuer, &self.algorithms)
     }
 }
@@ -192,6 +202,13 @@ fn check_use(certificate: &X509Certificate<'_>, purpose: Purpose, now: i64) -> a
 }
 
 fn check_key_usage_of_peer(certificate: &X509Certificate<'_>, purpose: Purpose) -> anyhow::Result<()> {
+    for extension in certificate.extensions() {
+        if let ParsedExtension::NSCertType(kind) = extension.parsed_extension() {
+            let fits = if purpose == Purpose::Server { kind.ssl_server() } else { kind.ssl_client() };
+            ensure!(fits, "the nsCertType of the certificate \"{}\" is for another purpose", certificate.subject());
+        }
+    }
+
     let Some(usage) = certificate.key_usage()? else { return Ok(()) };
     let is_for_tls = usage.value.digital_signature()
         || usage.value.key_agreement()

@@ -27,6 +27,8 @@ pub(super) struct SqlClientVerifier {
 impl SqlClientVerifier {
     fn verify_version_1(&self, own: &[u8], intermediates: &[CertificateDer<'_>], now: UnixTime) -> anyhow::Result<()> {
         let path = self.authorities.verify(own, intermediates, Purpose::Client, now)?;
+        let is_whole = path.0.last().is_some_and(|root| root.subject().as_raw() == root.issuer().as_raw());
+        ensure!(is_whole, "a certificate of X.509 version 1 needs a chain to a self-signed CA");
         ensure!(!path.constrains_names(), "a CA with name constraints needs certificates of X.509 version 3");
         Ok(())
     }

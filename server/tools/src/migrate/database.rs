@@ -148,8 +148,9 @@ impl DatabaseMigration<'_> {
         }
 
         // The state goes first: no later run may take a writable source for a verified one.
-        self.give_up().await?;
+        State { phase: Phase::Aborted, ..self.state.clone() }.write(&self.target).await?;
         self.fence().lift().await?;
+        self.subscription().abandon().await?;
         println!("The migration of \"{database}\" is aborted. The source has no slot or publication of it any more.");
         Ok(())
     }

@@ -100,6 +100,11 @@ impl PgDump {
     async fn run(&self, source: &SourceDatabase, flags: &[&str]) -> anyhow::Result<Vec<Statement>> {
         let mut command = Command::new(&self.0);
         let mut connection = source.connection.clone();
+        // With `prefer`, libpq would verify if it had a file of authorities, and go on in plain text after a refusal.
+        if connection.config()?.get_ssl_mode() == tokio_postgres::config::SslMode::Prefer {
+            connection.set("sslrootcert", "/nonexistent");
+        }
+
         // Other users of the machine can read a program's arguments, but not its environment.
         if let Some(password) = connection.remove("password") {
             command.env("PGPASSWORD", password);

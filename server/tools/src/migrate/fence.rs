@@ -29,6 +29,10 @@ use super::{
 pub(super) const NAME_PREFIX: &str = "flaredb_fence_";
 /// The setting that makes new sessions read-only.
 pub(super) const READ_ONLY: &str = "default_transaction_read_only";
+/// The setting with which this command's own session passes the triggers. Its DDL may fire event triggers that write.
+const PASSES: &str = "flaredb_migrate.passes";
+/// How often the removal of a fence waits for its locks. Readers queue behind it meanwhile.
+const REMOVAL_ATTEMPTS: u32 = 10;
 /// How long the fence waits for a session or a transaction to end. The application cannot write meanwhile.
 const PATIENCE: Duration = Duration::from_secs(15);
 
@@ -98,9 +102,15 @@ impl<'a> Fence<'a> {
         };
         let database = escape_identifier(&self.source.database);
         Ok(Some(format!(
-            "BEGIN READ WRITE; DROP SCHEMA {} CASCADE; ALTER DATABASE {database} {action}; COMMIT;",
+            "BEGIN READ WRITE; SET LOCAL {PASSES} = on; DROP SCHEMA {} CASCADE; \
+             ALTER DATABASE {database} {action}; COMMIT;",
             self.name
         )))
+    }
+
+    /// Returns whether the fence exists, at least in part.
+    pub async fn is_raised(&self) -> anyhow::Result<bool> {
+        Ok(self.removal().await?.is_some())
     }
 
     /// Says whether the source takes writes, and if not, how to change that.
@@ -122,6 +132,7 @@ impl<'a> Fence<'a> {
         let subscriptions = query_texts(&self.source.client, SUBSCRIPTIONS).await?;
         ensure!(subscriptions.is_empty(), "disable the source's subscriptions first: {}", subscriptions.join(", "));
 
+        self.source.client.batch_execute(&format!("SET {PASSES} = on")).await?;
         self.make_read_only().await.context("making the source read-only")?;
         self.print().await?;
 
@@ -142,8 +153,15 @@ impl<'a> Fence<'a> {
     /// Removes the fence, if there is one.
     pub async fn lift(&self) -> anyhow::Result<()> {
         let Some(removal) = self.removal().await? else { return Ok(()) };
-        self.source.client.batch_execute(&removal).await.context("making the source writable")?;
-        println!("The source's \"{}\" takes writes again.", self.source.database);
+        self.run_removal(&removal).await.context("making the source writable")?;
+        if exists(self.source).await? {
+            println!(
+                "Warning: another migration keeps the tables of the source's \"{}\" read-only.",
+                self.source.database
+            );
+        } else {
+            println!("The source's \"{}\" takes writes again.", self.source.database);
+        }
 
         // A session keeps the setting with which it began.
         let staying = self.end_sessions().await?;
@@ -153,6 +171,36 @@ impl<'a> Fence<'a> {
         Ok(())
     }
 
+    /// The removal locks each table, so it ends the readers that are in its way.
+    async fn run_removal(&self, removal: &str) -> anyhow::Result<()> {
+        let client = &self.source.client;
+        let script = removal.replacen(';', "; SET LOCAL lock_timeout = '2s';", 1);
+        let mut attempts = 1;
+        while let Err(error) = client.batch_execute(&script).await {
+            client.batch_execute("ROLLBACK").await?;
+            let blocked = [SqlState::LOCK_NOT_AVAILABLE, SqlState::T_R_DEADLOCK_DETECTED];
+            if attempts == REMOVAL_ATTEMPTS || !error.code().is_some_and(|code| blocked.contains(code)) {
+                return Err(error.into());
+            }
+            attempts += 1;
+            self.end_sessions().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the database's own value of [`READ_ONLY`] from before any fence.
+    async fn former_value(&self) -> anyhow::Result<Option<String>> {
+        let of_other_fence = format!(
+            "SELECT coalesce(obj_description(oid, 'pg_namespace'), '') FROM pg_namespace
+             WHERE starts_with(nspname, '{NAME_PREFIX}')"
+        );
+        let mut values = query_texts(&self.source.client, &of_other_fence).await?;
+        if values.is_empty() {
+            values = query_texts(&self.source.client, OWN_VALUE).await?;
+        }
+        Ok(values.pop().filter(|value| !value.is_empty()))
+    }
+
     async fn make_read_only(&self) -> anyhow::Result<()> {
         let name = &self.name;
         let client = &self.source.client;
@@ -160,11 +208,11 @@ impl<'a> Fence<'a> {
         let mut script = format!("ALTER DATABASE {database} SET {READ_ONLY} = on;");
 
         if self.removal().await?.is_none() {
-            let former = query_texts(client, OWN_VALUE).await?;
-            let former = former.first().map_or_else(|| "NULL".to_owned(), |value| escape_literal(value));
+            let former = self.former_value().await?.map_or_else(|| "NULL".to_owned(), |value| escape_literal(&value));
             script.push_str(&format!(
                 "CREATE SCHEMA {name}; COMMENT ON SCHEMA {name} IS {former};
                  CREATE FUNCTION {name}.refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+                     IF current_setting('{PASSES}', true) = 'on' THEN RETURN NULL; END IF;
                      RAISE read_only_sql_transaction USING MESSAGE = 'flaredb migrate has made this database read-only',
                          HINT = 'Connect to the cluster that it has moved to.';
                  END$$"

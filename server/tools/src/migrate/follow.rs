@@ -105,10 +105,8 @@ pub(super) async fn run(
 ) -> anyhow::Result<bool> {
     let mut followers = Vec::new();
     for migration in migrations.iter().filter(|migration| migration.state.phase == Phase::Following) {
-        if !policy.is_requested.load(Ordering::Relaxed) {
-            // A run may have been killed within its cut-over.
-            migration.fence().lift().await?;
-        }
+        // A run may have been killed within its cut-over, and this one may fail before it gets there.
+        migration.fence().lift().await?;
         followers.push(MigrationFollower::catch_up(options, migration).await?);
     }
 
@@ -312,6 +310,8 @@ impl<'a> MigrationFollower<'a> {
                 println!("Warning: the source may still be read-only: {error:#}");
             }
             let _ = self.subscription.enable().await;
+        } else {
+            let _ = self.fence.print().await;
         }
     }
 }

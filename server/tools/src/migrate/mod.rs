@@ -244,6 +244,9 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
             waiting.push(migration.pair);
             migration.reset().await?;
         }
+        if let Some(whole) = &mut whole {
+            whole.restart().await?;
+        }
         options.restart = false;
     }
 
@@ -270,6 +273,14 @@ async fn complete(
     migrations: &[DatabaseMigration<'_>],
     whole: Option<&WholeCluster<'_>>,
 ) -> anyhow::Result<()> {
+    for migration in migrations.iter().filter(|migration| migration.state.phase == Phase::Complete) {
+        ensure!(
+            migration.fence().is_raised().await?,
+            "the source's \"{}\" is writable since its cut-over, and its later writes are not copied. To move it again, \
+             use a new target database or cluster",
+            migration.pair.source.database
+        );
+    }
     for migration in migrations.iter().filter(|migration| migration.state.phase == Phase::Verified) {
         migration.resume_cut_over().await?;
     }

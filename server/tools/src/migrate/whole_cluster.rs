@@ -186,13 +186,27 @@ impl<'a> WholeCluster<'a> {
         self.state.as_ref().filter(|state| state.phase != Phase::Complete)
     }
 
-    /// Copies the keys and values of the KV service.
+    /// Copies the keys and values of the KV service, unless an earlier run has. The application may have changed them since.
     pub async fn cut_over(&self, options: &MigrateOptions) -> anyhow::Result<()> {
-        if self.source.is_flaredb && self.unfinished().is_some() {
+        let Some(state) = self.state.as_ref().filter(|state| state.phase == Phase::Following) else { return Ok(()) };
+        if self.source.is_flaredb {
             let (source, target) = self.kv_services(options).await?;
             namespaces::copy(&source, &target, options.quiet_period).await?;
         }
+        self.store_state(&State { phase: Phase::Verified, ..state.clone() }).await
+    }
+
+    /// Makes the next cut-over copy the keys and values again.
+    pub async fn restart(&mut self) -> anyhow::Result<()> {
+        let Some(state) = self.unfinished() else { return Ok(()) };
+        let state = State { phase: Phase::Following, ..state.clone() };
+        self.store_state(&state).await?;
+        self.state = Some(state);
         Ok(())
+    }
+
+    async fn store_state(&self, state: &State) -> anyhow::Result<()> {
+        schema::commit(&self.target, &[], &state.statement(&self.target, CLUSTER_SETTING), false).await
     }
 
     /// Sets the login rules.

@@ -231,6 +231,12 @@ impl ConnectionString {
                 config.host(address.to_string());
             }
         }
+
+        let has_socket = config.get_hosts().iter().any(|host| matches!(host, tokio_postgres::config::Host::Unix(_)));
+        anyhow::ensure!(
+            !has_socket || config.get_hostaddrs().is_empty(),
+            "hostaddr cannot go with a Unix socket as host"
+        );
         Ok(config)
     }
 }

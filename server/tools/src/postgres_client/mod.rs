@@ -56,9 +56,13 @@ impl ConnectionString {
             }
             outcome => outcome?,
         };
+
+        // `hostaddr` decides where the connection goes, whatever `host` says.
+        let remote_address = config.get_hostaddrs().iter().find(|address| !address.is_loopback());
         if prefers_tls
             && let Some(host) = tls.plain_host()
-            && let Some(warning) = plain_text_warning(&host, tls_failure.as_deref())
+            && let Some(warning) =
+                plain_text_warning(&remote_address.map_or(host, ToString::to_string), tls_failure.as_deref())
         {
             plain_text::print_once(warning);
         }

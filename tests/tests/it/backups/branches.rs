@@ -158,6 +158,7 @@ async fn backups_and_standbys_have_a_branch_from_its_creation() {
     let before_drop = next_restorable_time(node).await;
     rows(&admin, "DROP DATABASE brief WITH (FORCE)").await;
     catch_up(node, standby).await;
+    super::standby::until_true(standby, "SELECT count(*) = 1 FROM pg_database WHERE datname = 'late'").await;
     assert_has_rows(standby, "late").await;
 
     assert_eq!(refusal(&admin, "CREATE DATABASE unfilled TEMPLATE late AS OF SYSTEM TIME '-0s'").await, "55000");

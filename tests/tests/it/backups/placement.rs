@@ -21,7 +21,7 @@ fn secret_table(name: &str, parameters: &str) -> String {
 
 /// Starts a node in the zone a, whose table `t` must stay there.
 async fn start_source() -> (Cluster, Client) {
-    let mut source = Cluster::launch_in_zones(&["a"]);
+    let source = Cluster::launch_in_zones(&["a"]);
     source.wait_ready().await;
     let client = source.nodes()[0].connect().await.unwrap();
     rows(&client, &secret_table("t", "WITH (constraints = 'zone=a')")).await;
@@ -135,7 +135,7 @@ async fn a_restore_without_the_stores_needs_a_flag() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_without_the_stores_stops_and_can_be_promoted() {
-    let (source, old) = start_source().await;
+    let (mut source, old) = start_source().await;
     let place = source.dir().join("backups");
     rows(&old, "DROP TABLE t").await;
     set_schedule(&source.nodes()[0], &place, &[]);

@@ -263,6 +263,21 @@ impl Drop for PreparingTxn {
 }
 
 impl Client {
+    /// Returns whether `txn` has committed above `ts`, or may still do so. One that has not ended is pushed above `ts`.
+    pub fn may_commit_above<'a>(&'a self, txn: &'a PreparedTxn, ts: Timestamp) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let now = self.timestamp().await?;
+            let rollback_if_absent = true;
+            let deadline = self.new_operation_deadline();
+            let status = self.check_txn_status(&txn.primary, txn.start_ts, now, Some(ts), rollback_if_absent, deadline);
+            Ok(match status.await? {
+                TxnOutcome::Committed(commit_ts) => commit_ts > ts,
+                TxnOutcome::RolledBack => false,
+                TxnOutcome::Alive(_) | TxnOutcome::Above | TxnOutcome::Absent => true,
+            })
+        })
+    }
+
     /// Returns the state of `txn`. Rolls it back if its client has died before it was prepared.
     pub fn prepared_state<'a>(&'a self, txn: &'a PreparedTxn) -> BoxFuture<'a, Result<PreparedState, Error>> {
         Box::pin(async move {

@@ -34,6 +34,10 @@ impl DatabaseCopy<'_> {
         match kind {
             // What is made from a declared template is a new database, which is meant to have these jobs.
             SourceKind::Template if database.is_template && !database.are_jobs_paused() => None,
+            // It resumes together with the restored cluster.
+            SourceKind::Template if database.is_template && database.pause_cause().is_of_cluster() => {
+                has_jobs.then_some(database.pause_cause())
+            }
             SourceKind::Template => has_jobs.then_some(PauseCause::Copy),
             SourceKind::Branch(_) => (has_jobs || may_be_named).then_some(PauseCause::Branch),
             SourceKind::Backup => (has_jobs || may_be_named).then_some(PauseCause::DatabaseRestore),

@@ -127,6 +127,13 @@ impl Session {
         }
 
         let databases = Vec::from_iter(self.snapshot().databases().filter(Database::are_jobs_paused));
+        if databases.is_empty() {
+            let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, "no database has paused jobs");
+            let hint =
+                "A copy from before the upgrade was finalized has ttl_pause set, and cron.launch_active_jobs off.";
+            self.outbox.add_notice(notice.with_hint(hint));
+        }
+
         for database in databases {
             if database.pause_cause().is_of_cluster() {
                 self.resume_database(&database.name).await?;
