@@ -1,5 +1,5 @@
-# Makes the certificates of libpq_certificates.rs in the working directory. Without extensions, OpenSSL 3.0 writes X.509
-# version 1. All servers and clients have the key own.key.
+# Makes the certificates of libpq_certificates.rs in the working directory. Those without extensions are of X.509
+# version 1, for which OpenSSL needs a flag from 3.2 on. All servers and clients have the key own.key.
 new_key() { openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out "$1.key"; }
 
 # issue NAME SUBJECT ISSUER EXTENSIONS [FLAG...]: the file also gets the issuer's chain, without its root.
@@ -12,11 +12,18 @@ issue() {
     set -- "$@" -extfile extensions
   fi
   openssl req -new -key "$key" -subj "/CN=$subject" -out request
-  if [ "$issuer" = itself ]; then
+  if [ $# -eq 0 ] && openssl req -help 2>&1 | grep -q x509v1; then
+    [ "$issuer" = itself ] || set -- -CA "$issuer.crt" -CAkey "$issuer.key"
+    openssl req -new -x509v1 -config /dev/null -key "$key" -subj "/CN=$subject" -days 30 -out "$name.crt" "$@"
+  elif [ "$issuer" = itself ]; then
     openssl x509 -req -in request -signkey "$key" -days 30 -out "$name.crt" "$@"
-    : >"$name.chain"
   else
     openssl ca -batch -notext -config ca.cnf -cert "$issuer.crt" -keyfile "$issuer.key" -in request -out "$name.crt" "$@"
+  fi
+
+  if [ "$issuer" = itself ]; then
+    : >"$name.chain"
+  else
     cat "$issuer.chain" >>"$name.crt"
     cp "$name.crt" "$name.chain"
   fi
@@ -43,13 +50,15 @@ echo 01 >serial
 openssl genpkey -algorithm RSA -out own.key
 CA=basicConstraints=critical,CA:TRUE
 PAST='-startdate 20010101000000Z -enddate 20020101000000Z'
+EXPIRED='-days -1'
+! openssl x509 -help 2>&1 | grep -q not_after || EXPIRED='-not_before 20010101000000Z -not_after 20020101000000Z'
 FUTURE='-startdate 20900101000000Z -enddate 20910101000000Z'
 
 authority root root itself $CA
 authority impostor root itself $CA
 authority stranger stranger itself $CA
 authority old_root old_root itself ''
-authority expired_root expired_root itself $CA -days -1
+authority expired_root expired_root itself $CA $EXPIRED
 authority plain_root plain_root itself basicConstraints=CA:FALSE
 authority short_root short_root itself $CA,pathlen:0
 authority middle middle root $CA
@@ -71,7 +80,7 @@ issue expired localhost root '' $PAST
 issue future localhost root '' $FUTURE
 issue revoked localhost root ''
 issue self_signed localhost itself $CA
-issue expired_self_signed localhost itself $CA -days -1
+issue expired_self_signed localhost itself $CA $EXPIRED
 issue common_name localhost root basicConstraints=CA:FALSE
 issue marked_as_ca localhost root $CA
 issue for_clients localhost root extendedKeyUsage=clientAuth
