@@ -1,7 +1,7 @@
 //! Promotes a standby without losing what its source has written to the location.
 //!
 //! ```text
-//!   watch the log: it must stand still ─► apply the rest ─► no later backup may exist ─► promote
+//!   watch the log: it must stand still ─► apply the rest ─► no later file may exist ─► promote
 //! ```
 //!
 //! The two clusters share only the location, so a log that grows is the one sign of a living source.
@@ -70,7 +70,7 @@ pub async fn promote(
             }
             applier.catch_up().await?;
             end.check_unchanged(storage).await?;
-            check_no_later_backup(nodes, storage).await
+            check_no_later_files(nodes, storage).await
         };
         match catch_up.await {
             Err(error) if allowances.loss => warn(&format!("commits may be lost: {error:#}")),
@@ -160,15 +160,15 @@ impl LogEnd {
     }
 }
 
-/// Fails if the log has ended before a backup, whose commits the standby therefore lacks.
-async fn check_no_later_backup(nodes: &Nodes, storage: &Storage) -> anyhow::Result<()> {
+/// Fails if the log has ended before a backup or a data file, whose commits the standby therefore lacks.
+async fn check_no_later_files(nodes: &Nodes, storage: &Storage) -> anyhow::Result<()> {
     let position = get_standby(nodes).await?.1.state.map_or(0, |state| state.position);
     let newest = storage.ids().await?.pop().unwrap_or(0);
     ensure!(
         newest <= position,
         "backup {newest} is newer than the end of the change log. Only a restore of it has its commits"
     );
-    Ok(())
+    storage.check_log_ends_at(Timestamp(position)).await
 }
 
 #[cfg(test)]

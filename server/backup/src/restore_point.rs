@@ -72,12 +72,17 @@ impl Inventory {
     }
 
     /// Returns the time that `ts` means: without one, the latest.
-    fn resolve(&self, ts: Option<Timestamp>) -> Timestamp {
-        let ends = self.segments.iter().map(|segment| segment.until).chain(self.backups.iter().copied());
-        let ts = ts.or(ends.max()).unwrap_or_default();
+    async fn resolve(&self, storage: &Storage, ts: Option<Timestamp>) -> anyhow::Result<Timestamp> {
+        let Some(ts) = ts else {
+            let ends = self.segments.iter().map(|segment| segment.until).chain(self.backups.iter().copied());
+            let latest = ends.max().unwrap_or_default();
+            let advice =
+                || format!("the latest time is not known; name one up to {} with --to-time", self.text(latest));
+            return storage.check_log_ends_at(latest).await.with_context(advice).map(|()| latest);
+        };
 
         // A backup's time is listed in whole milliseconds, and that time means the backup.
-        self.backups.iter().copied().find(|backup| Timestamp::new(backup.physical_ms(), 0) == ts).unwrap_or(ts)
+        Ok(self.backups.iter().copied().find(|backup| Timestamp::new(backup.physical_ms(), 0) == ts).unwrap_or(ts))
     }
 
     /// Returns the backups up to `ts`, newest first.
@@ -143,7 +148,7 @@ impl RestorePlan {
     pub async fn choose(storage: &Storage, id: Option<u64>, ts: Option<Timestamp>) -> anyhow::Result<Self> {
         let inventory = Inventory::of(storage).await?;
         let id = id.map(Timestamp);
-        let ts = inventory.resolve(ts.or(id));
+        let ts = inventory.resolve(storage, ts.or(id)).await?;
         inventory.plan(storage, id.or(inventory.backups_before(ts).next()), ts).await
     }
 
@@ -151,7 +156,7 @@ impl RestorePlan {
     /// log brings to the same time, and `warn` is told.
     pub async fn choose_intact(storage: &Storage, ts: Option<Timestamp>, warn: &dyn Fn(&str)) -> anyhow::Result<Self> {
         let inventory = Inventory::of(storage).await?;
-        let ts = inventory.resolve(ts);
+        let ts = inventory.resolve(storage, ts).await?;
         let mut faults = BTreeMap::new();
         let mut intact_plan = async |backup: Option<Timestamp>| {
             let plan = inventory.plan(storage, backup, ts).await?;

@@ -182,7 +182,10 @@ impl Scheduler {
             Some(position) => position,
             None => {
                 let last_backup = Timestamp(storage.ids().await?.pop().unwrap_or(0));
-                term.begin_log(last_backup.max(storage.log_end().await?)).await?
+                // After an unsafe recovery, the stored state may know less of the old log than the location has.
+                let log_end = storage.log_end().await?;
+                term.update(|state| state.gap_since = log_end.0).await?;
+                term.begin_log(last_backup.max(log_end)).await?
             }
         };
 

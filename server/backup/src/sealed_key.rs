@@ -76,7 +76,8 @@ impl<'a> SealedCopies<'a> {
         let location = self.location;
         ensure!(
             !self.is_empty(),
-            "{location} has no file named key: it is not encrypted, has no backup yet, or is not the place that was meant"
+            "{location} has no file named key: it is not encrypted, has no backup yet, or is not the place that was meant. \
+             If its files are lost, put them back, or set the schedule again"
         );
 
         let contents = Vec::from_iter(self.copies.iter().map(|copy| copy.content.clone()));

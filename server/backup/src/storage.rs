@@ -135,7 +135,10 @@ impl Storage {
     /// Fails if this is a directory without a trace of its schedule, as after its file system was unmounted.
     pub(crate) async fn check_mounted(&self) -> anyhow::Result<()> {
         let is_mounted = self.location.is_bucket() || self.exists(RESERVATION).await? || !self.ids().await?.is_empty();
-        ensure!(is_mounted, "{RESERVATION} is missing in {self}: all nodes must see the same files there");
+        ensure!(
+            is_mounted,
+            "{RESERVATION} is missing in {self}: all nodes must see the same files there. If they are gone for good, set the schedule again"
+        );
         Ok(())
     }
 
@@ -176,6 +179,20 @@ impl Storage {
     /// The last timestamp in the change log, or zero if there is no log.
     pub(crate) async fn log_end(&self) -> anyhow::Result<Timestamp> {
         Ok(self.list_segments().await?.iter().map(|segment| segment.until).max().unwrap_or(Timestamp::ZERO))
+    }
+
+    /// Fails if data files show that the change log has gone on beyond `end`, although no segment does. A crash leaves
+    /// only files of the segment that begins there.
+    pub(crate) async fn check_log_ends_at(&self, end: Timestamp) -> anyhow::Result<()> {
+        let paths = self.location.paths_after(format::CHANGES, &format!("{}/{:020}", format::CHANGES, end.0)).await?;
+        let Some(last_start) = paths.iter().filter_map(|path| format::file_timestamp(path)).max() else {
+            return Ok(());
+        };
+
+        // The log is listed afterwards, because it may be growing.
+        let is_whole = last_start <= end || last_start <= self.log_end().await?;
+        ensure!(is_whole, "the end of the change log is missing: {self} has later files in changes/ than in log/");
+        Ok(())
     }
 
     /// The ids of all backups, oldest first, each with the latest time to which the change log brings it forward.

@@ -470,6 +470,8 @@ pub async fn promote(options: PromoteOptions) -> anyhow::Result<String> {
     for transaction in &response.lost_transactions {
         warn(&format!("{transaction} is lost: end it with ROLLBACK PREPARED"));
     }
+    eprintln!("note: keep the old source from starting again: it would take commits too");
+    note_missing_schedule();
     Ok(render_promotion(&response.state.unwrap_or_default(), options.output))
 }
 
@@ -481,6 +483,10 @@ async fn follow(options: RestoreOptions) -> anyhow::Result<String> {
         Allowances { misplaced: options.allow_misplaced, unencrypted: options.allow_unencrypted, loss: false };
     let state = LogApplier::new(&nodes, &storage, allowances, &warn).follow().await?;
     Ok(render_promotion(&state, options.output))
+}
+
+fn note_missing_schedule() {
+    eprintln!("note: this cluster has not inherited a backup schedule: set one with a new place");
 }
 
 fn note_paused_jobs(resume_statement: &str, cluster_version: u32) {
@@ -530,6 +536,7 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
             Some(left_out_databases) => {
                 warn_of_left_out_databases(&left_out_databases);
                 note_paused_jobs("SELECT flaredb.resume_jobs()", cluster_version);
+                note_missing_schedule();
                 "restored"
             }
             None => "restored before, nothing was changed",

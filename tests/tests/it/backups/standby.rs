@@ -210,9 +210,21 @@ async fn a_promotion_applies_the_rest_of_the_log_or_needs_a_flag() {
     let applier = sites.follow();
     sites.catch_up().await;
     drop(applier);
-    rows(&sites.source().connect().await.unwrap(), "INSERT INTO t VALUES (1)").await;
+    let source = sites.source().connect().await.unwrap();
+    rows(&source, "INSERT INTO t VALUES (0)").await;
+    next_restorable_time(sites.source()).await;
+    rows(&source, "UPDATE t SET v = 1").await;
     next_restorable_time(sites.source()).await;
     sites.source.kill(0);
+
+    // A copy of the place that lacks the end of the log does not pass for whole.
+    let hidden_log = sites.place.with_extension("log");
+    fs::rename(sites.place.join("log"), &hidden_log).unwrap();
+    for command in [sites.standby().command("backup").args(["verify"]), &mut sites.standby().command("promote")] {
+        let error = output(command.arg("--from").arg(&sites.place)).unwrap_err();
+        assert!(error.to_string().contains("the end of the change log is missing"), "{error}");
+    }
+    fs::rename(&hidden_log, sites.place.join("log")).unwrap();
 
     let away = sites.place.with_extension("away");
     fs::rename(&sites.place, &away).unwrap();
