@@ -186,8 +186,9 @@ async fn operators_spill_on_a_node_that_is_full() {
     }
     let hold = "BEGIN; SELECT count(pg_notify('c', repeat('x', 7000) || n)) FROM generate_series(1, 200) n";
     let mut holders = Vec::new();
+    let counted_mib = || mib(node, "RssAnon:") + mib(node, "RssFile:").saturating_sub(512 / 5);
     let mut fill = async || {
-        while mib(node, "RssAnon:") < 450 {
+        while counted_mib() < 450 {
             let database = databases[holders.len() % databases.len()];
             let holder = connect(&format!("{} dbname={database}", node.connection())).await.unwrap();
             rows(&holder, hold).await;
