@@ -53,7 +53,7 @@ pub enum Feature {
     EncryptedSource,
     /// A branch whose rows are in backups before it is filled.
     BackedUpBranches,
-    /// The names of prepared transactions in backups and in the change log.
+    /// Prepared transactions in backups and in the change log, and the copy of their locks that this needs.
     LoggedPrepares,
     /// A database whose cron jobs and row-level TTL are paused.
     PausedJobs,

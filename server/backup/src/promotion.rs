@@ -57,7 +57,7 @@ pub async fn promote(
     warn: &dyn Fn(&str),
 ) -> anyhow::Result<PromoteResponse> {
     let mut storage = None;
-    if let Some(state) = get_standby(nodes).await?.1.state.filter(|state| !state.is_promoted)
+    if let Some(state) = get_standby(nodes).await?.1.state.filter(|state| !state.is_promoted && !state.is_promoting)
         && (source.place.is_some() || !allowances.loss)
     {
         let catch_up = async {

@@ -175,6 +175,7 @@ impl<'a> LogApplier<'a> {
         match standby.state {
             Some(state) => {
                 ensure!(!state.is_promoted, "the cluster was promoted, and follows no more: use a new cluster");
+                ensure!(!state.is_promoting, "a promotion has begun: finish it with `flaredb promote`");
                 self.check_source(&state).await?;
             }
             None => self.restore(Some(Timestamp(standby.unfinished_restore_ts)).filter(|ts| ts.0 != 0)).await?,
@@ -315,6 +316,9 @@ impl<'a> LogApplier<'a> {
         self.state = standby.state.context("the cluster is not a standby")?;
         if self.state.is_promoted {
             return Ok(Progress::Promotion);
+        }
+        if self.state.is_promoting {
+            return Ok(Progress::EndOfLog);
         }
 
         let segments = self.storage.list_segments_from(self.list_from).await?;

@@ -21,6 +21,9 @@
 //! validates, so one of the two sees the other and fails with 40001. Writers take this slow way only while their
 //! database's `SERIALIZABLE_LOCK` is held in SHARE mode, as by each serializable PREPARE. Otherwise they lock it weakly.
 //!
+//! **Standbys.** A copy of the locks is stored with the record, and reaches a standby as a
+//! [foreign record](catalog::store::foreign_prepared). Its promotion prepares the transaction anew from that.
+//!
 //! Schema changes cannot be prepared: their commit would have to hold up all other DDL, or could fail.
 
 use std::time::Duration;
@@ -30,14 +33,14 @@ use catalog::{
     FenceOutcome, SchemaFence,
     error::{SqlError, SqlResult, SqlState},
     store::{
-        self, lost_prepared,
-        prepared::{self, PreparedRecord, SERIALIZABLE_LOCK},
+        self, foreign_prepared,
+        prepared::{self, PreparedRecord, SERIALIZABLE_LOCK, StoredLocks},
     },
     table_locks::Mode,
 };
 use futures::future::BoxFuture;
 use kv::{CommitBound, CommitOptions, CommitTsFloor, OnLocked, PreparedState, PreparingTxn, RowLock, RowLockMode, Txn};
-use proto::{KeyRange, Timestamp};
+use proto::{KeyRange, Timestamp, version::Feature};
 
 use crate::table_locks::{TableLocks, prepared::strong_locks};
 
@@ -68,7 +71,7 @@ fn check_writes(others: &[PreparedRecord], writes: &[KeyRange]) -> SqlResult<()>
 
 /// Returns the record of the transaction `gid`, if another cluster has prepared it.
 async fn find_lost(txn: &Txn, gid: &str) -> SqlResult<Option<PreparedRecord>> {
-    Ok(lost_prepared::read(txn).await?.into_iter().find(|record| record.gid == gid))
+    Ok(foreign_prepared::read(txn).await?.into_iter().find(|record| record.gid == gid))
 }
 
 fn lost_error(gid: &str) -> SqlError {
@@ -101,7 +104,7 @@ impl PreparedTransactions<'_> {
                 if let Some(writes) = writes.filter(|writes| !writes.is_empty()) {
                     check_writes(&self.live(&|other: &PreparedRecord| other.protects_reads).await?, &writes)?;
                 }
-                self.insert(&mut record, bound, limit).await?;
+                self.insert(&preparing, &mut record, Some(bound), limit).await?;
                 self.take_over(&preparing, &record, lapses).await
             };
             let Err(error) = prepared.await else { return Ok(()) };
@@ -122,6 +125,33 @@ impl PreparedTransactions<'_> {
         })
     }
 
+    /// Prepares the transaction of a foreign record with its `locks`, unless that is done. The cluster must be a standby
+    /// that applies no more changes. After an error the call can be repeated.
+    pub fn adopt<'a>(&'a self, foreign: &'a PreparedRecord, locks: StoredLocks) -> BoxFuture<'a, SqlResult<()>> {
+        Box::pin(async move {
+            let client = &self.config.client;
+            for adopted in self.live(&|other: &PreparedRecord| other.gid == foreign.gid).await? {
+                if client.prepared_state(&adopted.txn()).await? == PreparedState::Prepared {
+                    return Ok(());
+                }
+            }
+
+            let lapses = self.catalog.lapses();
+            let txn = client.begin().await?;
+            let preparing = txn.begin_prepare_copy(foreign.name_key(), locks.mutations, foreign.txn().reads).await?;
+            // Another promotion may have overtaken this one, and a client may have finished the transaction since.
+            if client.begin().await?.get(&foreign_prepared::key(foreign)).await?.is_none() {
+                return Ok(());
+            }
+
+            let mut record = foreign.clone();
+            record.locks = None;
+            record.set_txn(preparing.prepared());
+            self.insert(&preparing, &mut record, None, u32::MAX).await?;
+            self.take_over(&preparing, &record, lapses).await
+        })
+    }
+
     async fn lock_name(&self, txn: &Txn, record: &PreparedRecord) -> SqlResult<()> {
         let is_live = !self.live(&|other: &PreparedRecord| other.gid == record.gid).await?.is_empty();
         if !is_live && find_lost(&self.config.client.begin().await?, &record.gid).await?.is_none() {
@@ -134,8 +164,18 @@ impl PreparedTransactions<'_> {
         Err(SqlError::new(SqlState("42710"), message))
     }
 
-    /// Commits `record` in a free slot.
-    async fn insert(&self, record: &mut PreparedRecord, bound: CommitBound, limit: u32) -> SqlResult<()> {
+    /// Commits `record` in a free slot, with a copy of the locks of `preparing`.
+    async fn insert(
+        &self,
+        preparing: &PreparingTxn,
+        record: &mut PreparedRecord,
+        bound: Option<CommitBound>,
+        limit: u32,
+    ) -> SqlResult<()> {
+        let are_locks_allowed = self.config.pd.known_cluster_version().allows(Feature::LoggedPrepares);
+        let locks = preparing.locks().filter(|_| are_locks_allowed).and_then(StoredLocks::encode_if_small);
+        record.has_locks_apart = locks.is_some();
+
         for _ in 0..SLOT_ATTEMPTS {
             let txn = self.config.client.begin().await?;
             let used_slots = Vec::from_iter(prepared::read(&txn).await?.into_iter().map(|other| other.slot));
@@ -151,8 +191,11 @@ impl PreparedTransactions<'_> {
             record.slot =
                 free_slots[(txn.start_ts().physical_ms() + txn.start_ts().logical()) as usize % free_slots.len()];
             txn.insert(record.key(), record.to_stored())?;
+            if let Some(locks) = &locks {
+                txn.put(record.locks_key(), locks.clone())?;
+            }
 
-            let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: Some(bound.clone()) };
+            let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: bound.clone() };
             match txn.commit(options).await {
                 Err(kv::Error::AlreadyExists { .. } | kv::Error::Conflict { .. } | kv::Error::Aborted) => {}
                 committed => return Ok(committed.map(drop)?),
@@ -182,7 +225,7 @@ impl PreparedTransactions<'_> {
     /// Commits or rolls back the prepared transaction `gid`, once `authorize` has accepted its record. Returns that record.
     ///
     /// Fails with 42704 if there is no such transaction, also because another session has just finished it. After 08007
-    /// the statement can be repeated. The commit of a [lost](lost_prepared) transaction fails with 40000.
+    /// the statement can be repeated. The commit of a [lost](foreign_prepared) transaction fails with 40000.
     pub fn finish<'a>(
         &'a self,
         gid: &'a str,
@@ -213,7 +256,7 @@ impl PreparedTransactions<'_> {
                 return Err(lost_error(gid));
             }
 
-            txn.delete(lost_prepared::key(&lost))?;
+            txn.delete(foreign_prepared::key(&lost))?;
             store::commit(&txn).await?;
             Ok(lost)
         })

@@ -27,14 +27,12 @@ use proto::{
 use super::{
     catalog_ranges, data_ranges,
     live_keys::{LiveTables, TableStorage},
-    prepared::{PreparedNames, are_names_allowed},
+    prepared::{PreparedNames, are_names_allowed, backup_rows},
     snapshot::Snapshot,
 };
 
 /// The system tables whose records own key ranges.
 const OWNERS: [u64; 2] = [DESCRIPTORS, DATABASES];
-/// The most names of prepared transactions in one page, which then has about 1 MiB at most.
-const NAMES_PER_PAGE: usize = 4096;
 
 /// A reader of all changes that a restore needs, from a timestamp on.
 pub struct ChangeLog {
@@ -157,8 +155,11 @@ impl ChangeLog {
             let logged = |Change { key, commit_ts, value, .. }| LoggedChange { key, commit_ts: commit_ts.0, value };
             sink(needed.map(logged).collect()).await?;
         }
-        for page in prepared.as_ref().map(PreparedNames::changes).unwrap_or_default().chunks(NAMES_PER_PAGE) {
-            sink(page.to_vec()).await?;
+        let has_names = prepared.is_some();
+        if let Some(names) = prepared {
+            for change in self.prepared_changes(names, until).await? {
+                sink(vec![change]).await?;
+            }
         }
 
         for (commit_ts, ranges) in schema.ranges_to_copy(&self.live_tables) {
@@ -182,7 +183,7 @@ impl ChangeLog {
             self.collect_live_tables();
         }
 
-        self.has_logged_names = prepared.is_some();
+        self.has_logged_names = has_names;
         self.position = until;
         Ok(())
     }
@@ -193,11 +194,18 @@ impl ChangeLog {
             return Ok(None);
         }
 
-        let mut names = PreparedNames::read(&self.client, self.position, until).await?;
+        PreparedNames::read(&self.client, self.position, until).await.map(Some)
+    }
+
+    /// The first step restates all prepared transactions: a log lacks those from before the upgrade that has allowed them.
+    async fn prepared_changes(&self, names: PreparedNames, until: Timestamp) -> SqlResult<Vec<LoggedChange>> {
+        let snapshot = self.client.begin_at(until);
+        let mut changes = names.changes(&self.client, &snapshot).await?;
         if !self.has_logged_names {
-            names.restate(&self.client, until).await?;
+            let restated = |(key, value)| LoggedChange { key, commit_ts: until.0, value: Some(value) };
+            changes.extend(backup_rows(&self.client, &snapshot).await?.into_iter().map(restated));
         }
-        Ok(Some(names))
+        Ok(changes)
     }
 
     async fn schema_changes(&self, until: Timestamp) -> SqlResult<SchemaChanges> {

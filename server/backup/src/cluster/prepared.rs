@@ -1,8 +1,10 @@
-//! Puts the names of prepared transactions into backups and the change log, as records of
-//! [lost ones](catalog::store::lost_prepared).
+//! Puts prepared transactions into backups and the change log, as [foreign records](catalog::store::foreign_prepared).
 //!
 //! A transaction's own record is deleted some time after its commit. In between, a copy that has the rows must not call
-//! the transaction lost, or somebody would repeat it. So the name goes with the commit itself.
+//! the transaction undecided, or somebody would repeat it. So the name goes with the commit itself.
+//!
+//! Only a standby uses the locks, and it stops only at the end of a step. So a transaction that ends within the step
+//! that has prepared it is logged by name alone, and its writes are in the log once.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +12,7 @@ use bytes::Bytes;
 use catalog::{
     error::SqlResult,
     store::{
-        PREPARED_TRANSACTIONS, lost_prepared,
+        PREPARED_TRANSACTIONS, foreign_prepared,
         prepared::{self, PreparedRecord},
     },
 };
@@ -25,6 +27,9 @@ use proto::{
     wire::LoggedChange,
 };
 
+/// A backup, or a step of the log, has the locks of further transactions only while it has less than this of them.
+const MAX_LOCKS_BYTES: usize = 16 << 20;
+
 /// Returns whether backups may have the names. It asks PD, because this node may not have heard of an upgrade yet.
 pub(super) async fn are_names_allowed(client: &Client) -> SqlResult<bool> {
     let pd = client.pd();
@@ -32,15 +37,31 @@ pub(super) async fn are_names_allowed(client: &Client) -> SqlResult<bool> {
     Ok(is_known || pd.cluster_version().await?.allows(Feature::LoggedPrepares))
 }
 
-/// Returns the rows that a backup at `snapshot` has for the transactions whose commit it lacks.
-pub(super) async fn backup_rows(client: &Client, snapshot: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
+/// Returns the foreign records of `records`, which `snapshot` sees.
+async fn foreign_rows(snapshot: &Txn, records: Vec<PreparedRecord>) -> SqlResult<Vec<(Bytes, Bytes)>> {
     let mut rows = Vec::new();
-    for record in prepared::read(snapshot).await? {
-        if client.may_commit_above(&record.txn(), snapshot.start_ts()).await? {
-            rows.push((lost_prepared::key(&record), lost_prepared::value(&record)));
-        }
+    let mut bytes = 0;
+    for record in records {
+        let locks = if bytes < MAX_LOCKS_BYTES { record.read_locks(snapshot).await? } else { None };
+        let value = match locks {
+            Some(locks) => foreign_prepared::with_locks(&record, locks),
+            None => foreign_prepared::name_only(&record),
+        };
+        bytes += value.len();
+        rows.push((foreign_prepared::key(&record), value));
     }
     Ok(rows)
+}
+
+/// Returns the rows that a backup at `snapshot` has for the transactions whose commit it lacks.
+pub(super) async fn backup_rows(client: &Client, snapshot: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
+    let mut undecided = Vec::new();
+    for record in prepared::read(snapshot).await? {
+        if client.may_commit_above(&record.txn(), snapshot.start_ts()).await? {
+            undecided.push(record);
+        }
+    }
+    foreign_rows(snapshot, undecided).await
 }
 
 /// The prepared transactions of one step of the change log.
@@ -48,7 +69,10 @@ pub(super) async fn backup_rows(client: &Client, snapshot: &Txn) -> SqlResult<Ve
 pub(super) struct PreparedNames {
     /// The keys of the names whose commit may lie in the step, by start timestamp.
     undecided: BTreeMap<Timestamp, Bytes>,
-    changes: Vec<LoggedChange>,
+    /// The records that the step has written, with their commit timestamps, by the keys of their names.
+    new_records: BTreeMap<Bytes, (PreparedRecord, Timestamp)>,
+    /// The names that the step has ended, each with the earliest timestamp of that.
+    ends: BTreeMap<Bytes, Timestamp>,
 }
 
 impl PreparedNames {
@@ -56,7 +80,7 @@ impl PreparedNames {
     pub(super) async fn read(client: &Client, since: Timestamp, until: Timestamp) -> SqlResult<Self> {
         let mut names = PreparedNames::default();
         for record in prepared::read(&client.begin_at(since)).await? {
-            names.undecided.insert(Timestamp(record.start_ts), lost_prepared::key(&record));
+            names.undecided.insert(Timestamp(record.start_ts), foreign_prepared::key(&record));
         }
 
         let ranges = vec![index_range(SQL_KEYSPACE, PREPARED_TRANSACTIONS, 0)];
@@ -71,34 +95,59 @@ impl PreparedNames {
         // A record is inserted and deleted, but never replaced.
         let Some(stored) = change.value.as_ref().or(change.old_value.as_ref()) else { return Ok(()) };
         let record = PreparedRecord::from_stored(stored)?;
-        let key = lost_prepared::key(&record);
+        let key = foreign_prepared::key(&record);
 
         self.undecided.insert(Timestamp(record.start_ts), key.clone());
-        let value = change.value.map(|_| lost_prepared::value(&record));
-        self.changes.push(LoggedChange { key, commit_ts: change.commit_ts.0, value });
+        match change.value {
+            Some(_) => drop(self.new_records.insert(key, (record, change.commit_ts))),
+            None => self.end(key, change.commit_ts),
+        }
         Ok(())
     }
 
-    /// Adds the names that exist at `ts`. A log lacks those from before the upgrade that has allowed them.
-    pub(super) async fn restate(&mut self, client: &Client, ts: Timestamp) -> SqlResult<()> {
-        for (key, value) in backup_rows(client, &client.begin_at(ts)).await? {
-            self.changes.push(LoggedChange { key, commit_ts: ts.0, value: Some(value) });
-        }
-        Ok(())
+    fn end(&mut self, key: Bytes, ts: Timestamp) {
+        self.ends.entry(key).and_modify(|earliest| *earliest = ts.min(*earliest)).or_insert(ts);
     }
 
     /// Ends the names of the transactions that have committed one of `writes`.
     pub(super) fn note_commits(&mut self, writes: &[Change]) {
         for write in writes {
             if let Some(key) = self.undecided.remove(&write.start_ts) {
-                self.changes.push(LoggedChange { key, commit_ts: write.commit_ts.0, value: None });
+                self.end(key, write.commit_ts);
             }
         }
     }
 
-    /// Returns what the log gets.
-    pub(super) fn changes(&self) -> &[LoggedChange] {
-        &self.changes
+    /// Returns the changes of the transactions that have ended.
+    fn changes_of_ended(&self) -> Vec<LoggedChange> {
+        let mut changes = Vec::new();
+        for (key, end_ts) in &self.ends {
+            if let Some((record, commit_ts)) = self.new_records.get(key).filter(|(_, commit_ts)| commit_ts < end_ts) {
+                let value = Some(foreign_prepared::name_only(record));
+                changes.push(LoggedChange { key: key.clone(), commit_ts: commit_ts.0, value });
+            }
+            changes.push(LoggedChange { key: key.clone(), commit_ts: end_ts.0, value: None });
+        }
+        changes
+    }
+
+    /// Returns what the log gets from a step that ends at `snapshot`.
+    pub(super) async fn changes(mut self, client: &Client, snapshot: &Txn) -> SqlResult<Vec<LoggedChange>> {
+        // A rollback frees the rows before it deletes the record, and the log may have their next writer already.
+        for record in prepared::read(snapshot).await? {
+            if !client.may_commit_above(&record.txn(), snapshot.start_ts()).await? {
+                self.end(foreign_prepared::key(&record), snapshot.start_ts());
+            }
+        }
+
+        let waiting = self.new_records.iter().filter(|(key, _)| !self.ends.contains_key(*key));
+        let rows = foreign_rows(snapshot, waiting.map(|(_, (record, _))| record.clone()).collect()).await?;
+
+        let mut changes = self.changes_of_ended();
+        for (key, value) in rows {
+            changes.push(LoggedChange { commit_ts: self.new_records[&key].1.0, key, value: Some(value) });
+        }
+        Ok(changes)
     }
 }
 
@@ -121,8 +170,8 @@ mod tests {
         names.add_record_change(insert).unwrap();
         names.note_commits(&[write(12, 13), write(10, 15), write(10, 15)]);
 
-        let changes = names.changes();
-        assert!(changes.iter().all(|change| change.key == lost_prepared::key(&record)));
+        let changes = names.changes_of_ended();
+        assert!(changes.iter().all(|change| change.key == foreign_prepared::key(&record)));
         let history = Vec::from_iter(changes.iter().map(|change| (change.commit_ts, change.value.is_some())));
         assert_eq!(history, [(11, true), (15, false)]);
     }

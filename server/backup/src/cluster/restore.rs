@@ -212,7 +212,10 @@ pub fn finish_restore<'a>(
 
         match standby {
             Some(state) => store::standby::mark(&txn, state)?,
-            None => pause_jobs(gateway, &txn, PauseCause::Restore).await?,
+            None => {
+                pause_jobs(gateway, &txn, PauseCause::Restore).await?;
+                store::foreign_prepared::drop_locks(&txn).await?;
+            }
         }
 
         // A catalog that this build cannot read must not be committed.

@@ -9,6 +9,9 @@
 //! (`catalog::store::standby`). Therefore a repeated step, a second log applier, and a step after the promotion all
 //! fail.
 //!
+//! The source's prepared transactions take their locks only at the promotion, because a step would wait for them. So the
+//! promotion first marks the state, after which no step commits. It can be repeated from there.
+//!
 //! Between its catalog and its rows, a step waits until the regions lie within the constraints that it brings.
 
 use bytes::Bytes;
@@ -17,7 +20,8 @@ use catalog::{
     envelope::versioned,
     error::{SqlError, SqlResult, SqlState},
     store::{
-        self, DATABASES, lost_prepared,
+        self, DATABASES, foreign_prepared,
+        prepared::{PreparedRecord, StoredLocks},
         replay::{KeyChange, Replay},
         standby,
     },
@@ -30,11 +34,11 @@ use gateway::{
 use kv::{CommitOptions, CommitTsFloor, Txn};
 use proto::{
     Timestamp,
-    wire::{GetStandbyResponse, LoggedChange, StandbyState},
+    wire::{GetStandbyResponse, LoggedChange, Mutation, MutationKind, StandbyState},
 };
 
 use super::{
-    catalog_ranges, data_ranges,
+    LiveKeys, catalog_ranges, catalog_rows, data_ranges,
     job_pause::with_subscription_disabled,
     live_keys::system_table,
     permanent_catalog,
@@ -134,7 +138,7 @@ pub fn apply_log_step<'a>(
         if state.source_cluster != next.source_cluster || next.position <= since.0 || next.is_promoted {
             return Err(wrong_state_error("the changes do not continue the log of this standby's source"));
         }
-        if state.is_promoted || state.position != since.0 {
+        if state.is_promoted || state.is_promoting || state.position != since.0 {
             return Err(SqlError::serialization("Another command has advanced or promoted the standby."));
         }
 
@@ -191,14 +195,39 @@ pub struct Promotion {
     pub lost_transactions: Vec<String>,
 }
 
-/// Names the prepared transactions of the source, as `txn` sees them.
-async fn lost_transactions(txn: &Txn, cluster: &CatalogSnapshot) -> SqlResult<Vec<String>> {
-    let records = lost_prepared::read(txn).await?;
-    let names = records.into_iter().map(|record| match cluster.database_by_id(record.database) {
+/// Returns the locks with which the source's transaction `record` can be prepared here, or `None` if it is lost.
+fn adoptable_locks(record: &PreparedRecord) -> Option<&StoredLocks> {
+    let changes_catalog = |mutation: &Mutation| {
+        mutation.kind() != MutationKind::Lock && catalog_ranges().any(|range| range.contains(&mutation.key))
+    };
+    record.locks.as_ref().filter(|locks| !locks.mutations.iter().any(changes_catalog))
+}
+
+/// Names those of the source's prepared transactions that are lost.
+fn lost_transactions(records: &[PreparedRecord], cluster: &CatalogSnapshot) -> Vec<String> {
+    let lost = records.iter().filter(|record| adoptable_locks(record).is_none());
+    let names = lost.map(|record| match cluster.database_by_id(record.database) {
         Some(database) => format!("the prepared transaction '{}' in database {}", record.gid, database.name),
         None => format!("the prepared transaction '{}'", record.gid),
     });
-    Ok(names.collect())
+    names.collect()
+}
+
+/// Prepares the source's transactions here, and deletes their foreign records in `txn`. Like a step, they leave out the
+/// keys that a backup would not have.
+async fn adopt_transactions(gateway: &Gateway, txn: &Txn, records: &[PreparedRecord]) -> SqlResult<()> {
+    let catalog = catalog_rows(txn).await?;
+    let live_keys = LiveKeys::of(&permanent_catalog(catalog.iter().map(|(key, value)| (&key[..], &value[..])))?)?;
+    let data_ranges = data_ranges();
+    let is_kept = |key: &[u8]| data_ranges.iter().any(|range| range.contains(key)) && live_keys.contains(key);
+
+    for record in records {
+        let Some(locks) = adoptable_locks(record) else { continue };
+        let mutations = locks.mutations.iter().filter(|mutation| is_kept(&mutation.key)).cloned().collect();
+        gateway.prepared()?.adopt(record, StoredLocks { mutations }).await?;
+        txn.delete(foreign_prepared::key(record))?;
+    }
+    foreign_prepared::drop_locks(txn).await
 }
 
 /// Fails with 55000 if there are `lost_transactions`, or if the `cluster` lacks the rows of a branch.
@@ -218,16 +247,17 @@ fn check_nothing_is_lost(cluster: &CatalogSnapshot, lost_transactions: &[String]
     ))
 }
 
-/// Makes the standby writable, unless it is already.
+/// Makes the standby writable, unless it is already. The prepared transactions of its source become its own.
 ///
-/// Fails with 55000 if the cluster has never been a standby, or if it lacks a branch or a prepared transaction of its
-/// source and `allows_loss` is not set. Fails with 40001 if a step has committed meanwhile.
+/// Fails with 55000 if the cluster has never been a standby, or if it lacks a branch or the locks of a prepared
+/// transaction of its source and `allows_loss` is not set. Fails with 40001 if a step has committed meanwhile.
 pub fn promote(gateway: &Gateway, allows_loss: bool) -> BoxFuture<'_, SqlResult<Promotion>> {
     Box::pin(async move {
         let txn = gateway.client().begin().await?;
         let state = require_state(&txn).await?;
         let cluster = store::load_cluster(&txn).await?;
-        let lost_transactions = lost_transactions(&txn, &cluster).await?;
+        let prepared = foreign_prepared::read(&txn).await?;
+        let lost_transactions = lost_transactions(&prepared, &cluster);
         if state.is_promoted {
             // The node that has committed the promotion may have failed before it was published.
             let version = store::version(&txn).await?;
@@ -236,6 +266,15 @@ pub fn promote(gateway: &Gateway, allows_loss: bool) -> BoxFuture<'_, SqlResult<
         }
         if !allows_loss {
             check_nothing_is_lost(&cluster, &lost_transactions)?;
+        }
+
+        if prepared.iter().any(|record| record.locks.is_some()) {
+            if !state.is_promoting {
+                standby::write_state(&txn, &StandbyState { is_promoting: true, ..state })?;
+                commit(&txn).await?;
+                return promote(gateway, allows_loss).await;
+            }
+            adopt_transactions(gateway, &txn, &prepared).await?;
         }
 
         advance_ids(gateway, state.next_id).await?;

@@ -31,7 +31,7 @@
 //!   table 43 storage owners storage id u64     → database ‖ table's oid
 //!   table 47 configuration  0 u32              → what ALTER SYSTEM sets  see `configuration`
 //!   table 49 xid issuers    store ‖ gateway                              see `xid_issuers`
-//!   table 51 lost prepared transactions                                  see `lost_prepared`
+//!   table 51 foreign prepared transactions                               see `foreign_prepared`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -43,11 +43,11 @@ pub mod branch_fills;
 pub mod configuration;
 pub mod decoding_notes;
 pub mod dropped;
+pub mod foreign_prepared;
 pub mod garbage;
 pub mod ids;
 pub mod journal;
 mod loading;
-pub mod lost_prepared;
 pub mod past;
 pub mod placement_notes;
 pub mod prepared;
@@ -132,7 +132,7 @@ const STORAGE_OWNERS: u64 = 43;
 const STANDBY_MARK: u64 = 44;
 const CONFIGURATION: u64 = 47;
 const XID_ISSUERS: u64 = 49;
-const LOST_PREPARED: u64 = 51;
+const FOREIGN_PREPARED: u64 = 51;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
 pub const BACKED_UP: [u64; 14] = [
     DESCRIPTORS,
@@ -148,7 +148,7 @@ pub const BACKED_UP: [u64; 14] = [
     ROLE_MENTIONS,
     STORAGE_OWNERS,
     CONFIGURATION,
-    LOST_PREPARED,
+    FOREIGN_PREPARED,
 ];
 
 /// The id of the stored counter that holds the catalog version.

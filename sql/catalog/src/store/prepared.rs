@@ -4,6 +4,7 @@
 //!   index 0   slot u32        → version u8 (1) ‖ `PreparedRecord`
 //!   index 1   identifier ‖ 00   locked by the transaction, so that no other one gets its identifier
 //!   index 2   start_ts u64      locked by the session that finishes the transaction
+//!   index 3   slot u32        → `StoredLocks`, if the record has them apart (cluster version 9)
 //! ```
 //!
 //! Slots are used again, so a scan of all records does not wade through the deleted ones.
@@ -18,9 +19,14 @@ use proto::{
 };
 
 use super::{PREPARED_TRANSACTIONS, corrupt, id_key};
-use crate::error::SqlResult;
+use crate::{
+    envelope::{record_of, versioned},
+    error::SqlResult,
+};
 
 const VERSION: u8 = 1;
+/// The largest [`StoredLocks`].
+const MAX_LOCKS_BYTES: usize = 4 << 20;
 /// The process id under which a prepared transaction holds its locks. No session has it.
 pub const PREPARED_PID: u32 = 0;
 /// The oid that serializable writers and prepared transactions lock in their database. No relation has it.
@@ -65,6 +71,28 @@ pub struct PreparedRecord {
     /// Its counts of written rows, which join the cumulative statistics when it ends.
     #[prost(message, repeated, tag = "13")]
     pub row_counts: Vec<wire::CounterStatus>,
+    /// Whether its locks are stored under [`PreparedRecord::locks_key`].
+    #[prost(bool, tag = "14")]
+    pub has_locks_apart: bool,
+    /// Its locks, in a [foreign](super::foreign_prepared) record.
+    #[prost(message, optional, tag = "15")]
+    pub locks: Option<StoredLocks>,
+}
+
+/// The writes and row locks of a prepared transaction, with which a standby can prepare it too.
+#[derive(Clone, PartialEq, Message)]
+pub struct StoredLocks {
+    /// See [`kv::PreparingTxn::locks`].
+    #[prost(message, repeated, tag = "1")]
+    pub mutations: Vec<wire::Mutation>,
+}
+
+impl StoredLocks {
+    /// Encodes `mutations` for storage, unless they are too large.
+    pub fn encode_if_small(mutations: &[wire::Mutation]) -> Option<Bytes> {
+        let locks = StoredLocks { mutations: mutations.to_vec() };
+        (locks.encoded_len() <= MAX_LOCKS_BYTES).then(|| versioned(&locks))
+    }
 }
 
 impl PreparedRecord {
@@ -110,6 +138,25 @@ impl PreparedRecord {
     /// Returns the key on which the sessions queue that want to finish the transaction.
     pub fn finish_key(&self) -> Bytes {
         [&index_prefix(SQL_KEYSPACE, PREPARED_TRANSACTIONS, 2)[..], &self.start_ts.to_be_bytes()].concat().into()
+    }
+
+    /// Returns the key of the transaction's [`StoredLocks`]. They are apart, because all records are often scanned.
+    pub fn locks_key(&self) -> Bytes {
+        [&index_prefix(SQL_KEYSPACE, PREPARED_TRANSACTIONS, 3)[..], &self.slot.to_be_bytes()].concat().into()
+    }
+
+    /// Returns the transaction's locks, if they were stored. `txn` must see the record.
+    pub async fn read_locks(&self, txn: &Txn) -> SqlResult<Option<StoredLocks>> {
+        let stored = if self.has_locks_apart { txn.get(&self.locks_key()).await? } else { None };
+        stored.map(|stored| record_of(&stored)).transpose()
+    }
+
+    /// Deletes the record in `txn`.
+    pub fn delete(&self, txn: &Txn) -> SqlResult<()> {
+        if self.has_locks_apart {
+            txn.delete(self.locks_key())?;
+        }
+        Ok(txn.delete(self.key())?)
     }
 
     /// Encodes the record for storage.

@@ -68,8 +68,8 @@ impl PreparedTransactions<'_> {
         // The record is deleted last, so that an interrupted cleanup can be repeated. Its slot may have been reused.
         let txn = client.begin().await?;
         let stored = txn.get(&record.key()).await?.map(|stored| PreparedRecord::from_stored(&stored)).transpose()?;
-        if stored.is_some_and(|stored| stored.start_ts == record.start_ts) {
-            txn.delete(record.key())?;
+        if let Some(stored) = stored.filter(|stored| stored.start_ts == record.start_ts) {
+            stored.delete(&txn)?;
         }
 
         match store::commit(&txn).await {

@@ -3,7 +3,7 @@
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    store::{lost_prepared, prepared},
+    store::{foreign_prepared, prepared},
     system_table::{SystemTable, text},
     types::Datum,
 };
@@ -12,13 +12,15 @@ use proto::wire::TableUse;
 
 use super::sessions::timestamp_datum;
 
-/// Adds a row for each transaction that waits for COMMIT PREPARED or ROLLBACK PREPARED. The lost ones are among
-/// them, so that a transaction manager's recovery learns of the loss.
+/// Adds a row for each transaction that waits for COMMIT PREPARED or ROLLBACK PREPARED. The foreign ones are among
+/// them, so that a transaction manager's recovery learns of a loss.
 pub(super) async fn add_rows(rows: &mut SystemTable, client: &kv::Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
     let txn = client.begin().await?;
-    let mut waiting = lost_prepared::read(&txn).await?;
+    let mut waiting = foreign_prepared::read(&txn).await?;
     for record in prepared::read(&txn).await? {
         if client.prepared_state(&record.txn()).await? == PreparedState::Prepared {
+            // During a promotion, a transaction has both records.
+            waiting.retain(|foreign| foreign.gid != record.gid);
             waiting.push(record);
         }
     }

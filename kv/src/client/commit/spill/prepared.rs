@@ -15,6 +15,9 @@
 //! Its commit checks nothing, and so cannot fail. Whatever it relies on must therefore be locked, or be protected by the
 //! caller: a serializable transaction's position is its commit, so no serializable writer may change
 //! [`PreparedTxn::reads`] before that.
+//!
+//! Its locks are all that it consists of. So with [`PreparingTxn::locks`], a cluster that has the same committed rows
+//! can prepare it too ([`Txn::begin_prepare_copy`]).
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -22,7 +25,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use proto::{
     KeyRange, Timestamp,
-    wire::{CommitRequest, HeartbeatTxnRequest, LockRecord, kv_request::Body, kv_response},
+    wire::{CommitRequest, HeartbeatTxnRequest, LockRecord, Mutation, RowEnd, kv_request::Body, kv_response},
 };
 
 use super::{InFlightSpill, SpillBatch, SpillState};
@@ -31,7 +34,7 @@ use crate::{
     client::{
         buffer::NEWEST_GENERATION,
         commit::{SerializableReads, gate::CommitGate},
-        locks::resolver::TxnOutcome,
+        locks::{held_locks::LockToVerify, resolver::TxnOutcome},
         read::{unexpected_key_error, unexpected_response_error},
         route::Deadline,
         serializable::{read_set::prefix_range, validate::ValidationParams},
@@ -85,6 +88,19 @@ pub struct PreparingTxn {
     spill_state: SpillState,
     reads: SerializableReads,
     gate: CommitGate,
+    locks: Option<Vec<Mutation>>,
+}
+
+/// Returns the mutation that stores the same lock in a transaction without savepoints or row locks in memory.
+fn plain_lock(mutation: &Mutation) -> Mutation {
+    Mutation {
+        kind: mutation.kind,
+        key: mutation.key.clone(),
+        value: mutation.value.clone(),
+        row_end: mutation.row_end.clone().map(|row_end| Box::new(RowEnd { generation: 0, ..*row_end })),
+        allows_key_share: mutation.allows_key_share,
+        ..Mutation::default()
+    }
 }
 
 impl Txn {
@@ -121,10 +137,13 @@ impl Txn {
         self.lock(name)?;
         // The ranges come first, because the spill leaves only one range for each index.
         let lock_ranges = self.locked_key_ranges().await?;
-        self.spill().await?;
+        let mut locks = self.spill_at_once().await?;
         // The remaining row locks exist only in their leaders' memory, and must survive a restart too.
         if let Some((batch, guard)) = self.begin_durable_lock_batch()? {
             guard.prewrite_batch(&batch).await?;
+            if let Some(locks) = &mut locks {
+                locks.extend(batch.mutations.iter().map(plain_lock));
+            }
         }
 
         let (spilled, tracked) = {
@@ -141,7 +160,63 @@ impl Txn {
             lock_ranges,
             reads: is_serializable.then(|| reads.spans.clone()),
         };
-        Ok(PreparingTxn { txn_info: prepared, spill_state: spilled, reads, gate: self.commit_gate().clone() })
+        Ok(PreparingTxn { txn_info: prepared, spill_state: spilled, reads, gate: self.commit_gate().clone(), locks })
+    }
+
+    /// Spills the buffered writes. Returns them if they are the transaction's first to be spilled.
+    async fn spill_at_once(&self) -> Result<Option<Vec<Mutation>>, Error> {
+        self.state()?.forbid_speculation()?;
+        let _spill_permit = self.inner.spill_mutex.lock().await;
+        let batch = self.begin_next_spill_batch().await?;
+        self.finish_spill_batch().await?;
+
+        let first_batch = batch.filter(|(batch, _)| batch.sequence_number == 1);
+        Ok(first_batch.map(|(batch, _)| batch.mutations.iter().map(plain_lock).collect()))
+    }
+
+    /// Like [`Txn::begin_prepare`], for a transaction without writes of its own. It takes on the `locks` and the `reads`
+    /// of one that another cluster has prepared, and has validated.
+    pub fn begin_prepare_copy(
+        &self,
+        name: Bytes,
+        locks: Vec<Mutation>,
+        reads: Option<Vec<KeyRange>>,
+    ) -> BoxFuture<'_, Result<PreparingTxn, Error>> {
+        Box::pin(async move {
+            let stored = self.store_copied_locks(name, &locks).await;
+            let spilled = stored.and_then(|()| self.state()?.spill_state.take().ok_or(Error::Aborted));
+            let nothing_to_validate = SerializableReads::new(self, None, &[], &[]);
+            self.rollback();
+
+            let spill_state = spilled?;
+            let guard = &spill_state.locks_guard;
+            let primary = guard.primary.clone();
+            Ok(PreparingTxn {
+                txn_info: PreparedTxn {
+                    start_ts: self.start_ts(),
+                    primary,
+                    lock_ranges: guard.spilled_ranges(),
+                    reads,
+                },
+                spill_state,
+                reads: nothing_to_validate,
+                gate: self.commit_gate().clone(),
+                locks: Some(locks),
+            })
+        })
+    }
+
+    async fn store_copied_locks(&self, name: Bytes, locks: &[Mutation]) -> Result<(), Error> {
+        self.lock(name)?;
+        self.spill().await?;
+
+        // The writes come first, because they would conflict with the transaction's own durable row locks.
+        let (row_locks, writes): (Vec<_>, Vec<_>) = locks.iter().cloned().partition(durable_row_lock::is_lock_mutation);
+        for mutations in [writes, row_locks].into_iter().filter(|mutations| !mutations.is_empty()) {
+            self.state()?.spill_state.as_mut().ok_or(Error::Aborted)?.begin_batch_of(mutations, Vec::new());
+            self.finish_spill_batch().await?;
+        }
+        Ok(())
     }
 
     /// Returns ranges that cover the written and the locked keys. Keys in memory get one range for each region, so that
@@ -181,15 +256,24 @@ impl Txn {
         let mutation =
             |row: &&Bytes| Some(durable_row_lock::durable_lock_mutation(Bytes::clone(row), locks.mode(row)?));
         let mutations = Vec::from_iter(rows.iter().filter_map(mutation));
-        // A durable row lock is stored under a key of its own, which the final commit or rollback must cover.
-        let stored_keys =
-            mutations.iter().map(|write| durable_row_lock::record_key(&write.key, &write.value, self.start_ts()));
-        let stored_keys = Vec::from_iter(stored_keys);
-        spilled.locks_guard.record_spilled_keys(stored_keys.iter().map(|key| &key[..]));
-
         let locks_to_verify = Vec::from_iter(rows.iter().map(|row| locks.lock_to_verify(row)));
-        let generation = spilled.max_spilled_generation;
-        Ok(Some(spilled.begin_batch(generation, SpillBatch { mutations, locks_to_verify, ..SpillBatch::default() })))
+        Ok(Some(spilled.begin_batch_of(mutations, locks_to_verify)))
+    }
+}
+
+impl SpillState {
+    /// Begins a batch of sorted `mutations` that were never buffered.
+    fn begin_batch_of(&mut self, mutations: Vec<Mutation>, locks_to_verify: Vec<LockToVerify>) -> InFlightSpill {
+        // A durable row lock is stored under a key of its own, which the final commit or rollback must cover.
+        let stored_key = |mutation: &Mutation| match durable_row_lock::is_lock_mutation(mutation) {
+            true => durable_row_lock::record_key(&mutation.key, &mutation.value, self.locks_guard.start_ts),
+            false => mutation.key.clone(),
+        };
+        let stored_keys = Vec::from_iter(mutations.iter().map(stored_key));
+        self.locks_guard.record_spilled_keys(stored_keys.iter().map(|key| &key[..]));
+
+        let generation = self.max_spilled_generation;
+        self.begin_batch(generation, SpillBatch { mutations, locks_to_verify, ..SpillBatch::default() })
     }
 }
 
@@ -197,6 +281,11 @@ impl PreparingTxn {
     /// Returns the description with which the transaction can be finished.
     pub fn prepared(&self) -> &PreparedTxn {
         &self.txn_info
+    }
+
+    /// Returns the transaction's writes and row locks, or `None` if it had spilled some before it was prepared.
+    pub fn locks(&self) -> Option<&[Mutation]> {
+        self.locks.as_deref()
     }
 
     /// Makes the transaction prepared. Fails with [`Error::ReadConflict`] if its reads have changed or others are about
