@@ -307,6 +307,14 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_kind_of_entry_is_not_taken_for_a_normal_one() {
+        let with_entry_of_kind =
+            |kind: u8| [append().write_to_bytes().unwrap(), vec![7 << 3 | 2, 2, 1 << 3, kind]].concat();
+        assert!(Message::parse_from_bytes(&with_entry_of_kind(2)).is_ok());
+        assert!(Message::parse_from_bytes(&with_entry_of_kind(99)).is_err());
+    }
+
+    #[test]
     fn holes_and_forwarded_requests_are_refused() {
         let mut message = append();
         message.entries[1].index = 9;
