@@ -3,6 +3,8 @@
 //! Without `--join`, a node is a *single node* for development and tests: it founds a cluster of its own, and asks for
 //! no password. A server whose `--join` was forgotten must not do either. So a single node is refused with a config
 //! file, with an address that other machines reach, and with the data directory of a larger cluster.
+//!
+//! With `--container`, a single node opens its SQL port, and no other, to other machines. It then trusts nobody by itself.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +24,7 @@ use proto::{
     wire::Build,
 };
 
-use crate::memory::Budget;
+use crate::{container, memory::Budget};
 
 /// The default of `--max-connections`. It is higher than PostgreSQL's 100, because a session here is only a task with
 /// some buffers, not a process.
@@ -69,6 +71,10 @@ pub struct StartOptions {
     /// Listens anywhere without TLS, and asks for no password until a superuser has one. Any client that reaches the ports can do anything.
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub insecure: Option<bool>,
+    /// Runs a single node as the image postgres does. The SQL port listens on 0.0.0.0, once the first start has made the
+    /// login and the database of POSTGRES_PASSWORD, POSTGRES_USER and POSTGRES_DB.
+    #[arg(long, num_args = 0..=1, default_missing_value = "true")]
+    pub container: Option<bool>,
     /// TLS on all ports: the directory with ca.crt, node.crt and node.key. The files are read again when they change.
     #[arg(long, value_name = "DIR")]
     pub certs_dir: Option<PathBuf>,
@@ -272,6 +278,8 @@ pub struct NodeSettings {
     pub advertise: String,
     /// The addresses of the nodes that initially form the cluster. Empty for a single node.
     pub join: Vec<String>,
+    /// With `--container`, what the environment asks of the first start.
+    pub container: Option<container::Environment>,
     /// The maximum number of SQL sessions.
     pub max_connections: usize,
     /// The number of regions for user tables that a new cluster starts with.
@@ -293,7 +301,8 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
-    /// Returns whether the node was started without `--join`. All its ports are on loopback then.
+    /// Returns whether the node was started without `--join`. Its ports are on loopback then, except for the
+    /// SQL port of a container.
     pub fn is_single_node(&self) -> bool {
         self.join.is_empty()
     }
@@ -302,7 +311,7 @@ impl NodeSettings {
     pub fn trust(&self) -> gateway::login::Trust {
         if self.security.insecure {
             gateway::login::Trust::Everybody
-        } else if self.is_single_node() && self.security.node_tls.is_none() {
+        } else if self.is_single_node() && self.security.node_tls.is_none() && self.container.is_none() {
             // A single node on loopback is for development and tests, which expect to log in at once.
             gateway::login::Trust::NodeUser
         } else {
@@ -322,7 +331,7 @@ impl NodeSettings {
         }
     }
 
-    /// Fails if other machines can reach a port that is unprotected, or any port of a single node.
+    /// Fails if other machines can reach a port that is unprotected, or a port that a single node keeps to itself.
     fn check_exposure(&self) -> anyhow::Result<()> {
         let security = &self.security;
         let ports = [
@@ -334,6 +343,14 @@ impl NodeSettings {
 
         for (flag, address, has_tls) in ports {
             let Some(address) = address.filter(|address| !address.ip().is_loopback()) else { continue };
+            if self.container.is_some() {
+                ensure!(
+                    flag == "--sql-listen",
+                    "{flag} {address} is not on loopback: --container opens only the SQL port"
+                );
+                continue;
+            }
+
             let is_allowed = has_tls || security.insecure;
             ensure!(
                 is_allowed || !self.is_single_node(),
@@ -407,6 +424,10 @@ impl StartOptions {
 
     /// Fills in the defaults and validates the settings.
     pub fn settle(self) -> anyhow::Result<NodeSettings> {
+        let is_container = self.container == Some(true);
+        ensure!(!is_container || self.join.is_none(), "--container is a single node, and excludes --join");
+        ensure!(!is_container || self.insecure != Some(true), "--container and --insecure exclude each other");
+
         match &self.join {
             Some(join) => {
                 ensure!(!join.is_empty(), "--join is empty: {JOIN_ADVICE}");
@@ -427,14 +448,16 @@ impl StartOptions {
         ensure!(max_connections > 0, "--max-connections must be 1 or more");
         ensure!((1..=1000).contains(&user_regions), "--user-regions must be between 1 and 1000");
 
+        let default_sql_listen = if is_container { "0.0.0.0:5433" } else { "127.0.0.1:5433" };
         let settings = NodeSettings {
             data_dir: self.data_dir.unwrap_or_else(|| SINGLE_NODE_DATA_DIR.into()),
             listen,
-            sql_listen: resolve("--sql-listen", self.sql_listen.as_deref().unwrap_or("127.0.0.1:5433"))?,
+            sql_listen: resolve("--sql-listen", self.sql_listen.as_deref().unwrap_or(default_sql_listen))?,
             http_listen: resolve("--http-listen", self.http_listen.as_deref().unwrap_or("127.0.0.1:8080"))?,
             flight_listen: self.flight_listen.map(|text| resolve("--flight-listen", &text)).transpose()?,
             advertise,
             join: self.join.unwrap_or_default(),
+            container: is_container.then(container::Environment::of_process).transpose()?,
             max_connections,
             user_regions,
             locale: self.locale,

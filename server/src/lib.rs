@@ -30,6 +30,7 @@
 #![recursion_limit = "256"]
 
 pub mod config;
+pub mod container;
 pub mod diagnostics;
 pub mod http;
 pub mod memory;

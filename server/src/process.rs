@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The ports open first, for two reasons. The founding nodes must reach each other before they can form a cluster. And
-//! SQL clients should get an error that says that the node is starting.
+//! SQL clients should get an error that says that the node is starting. Only the SQL port of a [`container`] opens last.
 
 use std::{
     net::SocketAddr,
@@ -40,12 +40,15 @@ use raftstore::StoreConfig;
 use session::SqlNode;
 use sql_port::{ListenerConfig, Phase, SqlListener};
 use table::spill::SpillSpace;
-use tokio::{net::TcpListener, sync::watch};
+use tokio::{
+    net::{TcpListener, TcpSocket},
+    sync::watch,
+};
 use uuid::Uuid;
 
 use crate::{
     config::NodeSettings,
-    http,
+    container, http,
     rpc::{
         client::GrpcRpc,
         known_addresses::KnownAddresses,
@@ -71,12 +74,17 @@ const LEADER_GRACE: Duration = Duration::from_secs(5);
 /// The pause between attempts to load the catalog while PD is unavailable.
 const GATEWAY_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
+/// How many connections to a container's SQL port may wait to be accepted. A pool opens all of its own at once.
+const CONTAINER_BACKLOG: u32 = 1024;
+
 /// A running node, with its ports, tasks and settings.
 pub struct Server {
     /// The database node that this process hosts: its store, its kv service and, if elected, PD.
     pub node: Arc<Node>,
     /// The SQL port.
     pub sql_listener: Arc<SqlListener>,
+    /// The SQL port of a container, until the node serves SQL. It is bound, and refuses connections.
+    closed_sql_port: Mutex<Option<TcpSocket>>,
     /// The state of the web console.
     pub console: Arc<Console>,
     /// The outgoing Raft streams.
@@ -105,9 +113,14 @@ pub struct Server {
 
 struct Listeners {
     grpc: TcpListener,
-    sql: TcpListener,
+    sql: SqlPort,
     http: TcpListener,
     flight: Option<TcpListener>,
+}
+
+enum SqlPort {
+    Open(TcpListener),
+    Closed(TcpSocket),
 }
 
 impl Listeners {
@@ -115,7 +128,10 @@ impl Listeners {
     async fn bind(settings: &mut NodeSettings) -> anyhow::Result<Self> {
         let listeners = Listeners {
             grpc: bind("--listen", &mut settings.listen).await?,
-            sql: bind("--sql-listen", &mut settings.sql_listen).await?,
+            sql: match settings.container {
+                Some(_) => SqlPort::Closed(reserve("--sql-listen", &mut settings.sql_listen)?),
+                None => SqlPort::Open(bind("--sql-listen", &mut settings.sql_listen).await?),
+            },
             http: bind("--http-listen", &mut settings.http_listen).await?,
             flight: match &mut settings.flight_listen {
                 Some(address) => Some(bind("--flight-listen", address).await?),
@@ -224,6 +240,7 @@ impl Server {
         let server = Arc::new(Server {
             node,
             sql_listener,
+            closed_sql_port: Mutex::default(),
             console: Arc::new(Console::new(console_host, channels)),
             tls,
             protection,
@@ -263,7 +280,10 @@ impl Server {
             }
         });
 
-        self.tasks.spawn_vital("SQL port", self.sql_listener.clone().serve(sql));
+        match sql {
+            SqlPort::Open(port) => self.serve_sql_port(port),
+            SqlPort::Closed(socket) => *self.closed_sql_port.lock() = Some(socket),
+        }
         if let Some(flight) = flight {
             let serving = flight::serve(self.sql_listener.clone(), flight, self.tasks.clone());
             self.tasks.spawn_vital("Flight SQL port", serving);
@@ -275,6 +295,10 @@ impl Server {
         let logged = self.sql_listener.clone();
         self.tasks.spawn_restartable("log of lock waits", move || logged.clone().log_lock_waits());
         console_api::start_recording(&self.console);
+    }
+
+    fn serve_sql_port(&self, port: TcpListener) {
+        self.tasks.spawn_vital("SQL port", self.sql_listener.clone().serve(port));
     }
 
     /// Joins an existing cluster or bootstraps a new one, and loads the catalog. Returns once the node serves SQL.
@@ -336,10 +360,29 @@ impl Server {
         // Until then `flaredb.stores` would show this node with the addresses of its previous start, or with none.
         self.node.wait_for_first_heartbeat().await;
 
-        // This cannot fail: `start` runs only once, and nothing else sets the SQL port's `sql_node`.
-        let _ = self.sql_listener.sql_node.set(sql_node);
+        if let Some(environment) = &settings.container {
+            container::set_up(&sql_node, environment).await?;
+        }
+        self.admit_clients(sql_node)?;
+
         let flight = settings.flight_listen.map(tracing::field::display);
         tracing::info!(sql = %settings.sql_listen, http = %settings.http_listen, flight, "SQL is served");
+        Ok(())
+    }
+
+    /// Lets SQL clients log in, and opens the SQL port if it is still closed.
+    fn admit_clients(&self, sql_node: Arc<SqlNode>) -> anyhow::Result<()> {
+        // The port listens before the node calls itself ready, and takes its first client only afterwards.
+        let closed_port = self.closed_sql_port.lock().take();
+        let opened_port = closed_port.map(|socket| socket.listen(CONTAINER_BACKLOG)).transpose();
+        let opened_port =
+            opened_port.with_context(|| format!("--sql-listen {} cannot be opened", self.settings.sql_listen))?;
+
+        // This cannot fail: `start` runs only once, and nothing else sets the SQL port's `sql_node`.
+        let _ = self.sql_listener.sql_node.set(sql_node);
+        if let Some(port) = opened_port {
+            self.serve_sql_port(port);
+        }
         Ok(())
     }
 
@@ -578,6 +621,15 @@ async fn bind(flag: &str, address: &mut SocketAddr) -> anyhow::Result<TcpListene
     let listener = TcpListener::bind(*address).await.with_context(|| format!("{flag} {address} cannot be opened"))?;
     *address = listener.local_addr()?;
     Ok(listener)
+}
+
+/// Like [`bind`], but does not listen yet.
+fn reserve(flag: &str, address: &mut SocketAddr) -> anyhow::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(*address).with_context(|| format!("{flag} {address} cannot be opened"))?;
+    *address = socket.local_addr()?;
+    Ok(socket)
 }
 
 fn node_config(settings: &NodeSettings, location: proto::wire::DirectoryLocation) -> NodeConfig {

@@ -119,7 +119,10 @@ fn print_banner(server: &Server) {
         paragraphs.push(UNFINALIZED_UPGRADE.to_owned());
     }
 
-    paragraphs.push(format!("Connect with:\n\n    {}\n", banner::psql_command(settings.sql_listen)));
+    // A container knows neither the address that is published for it, nor the user of an earlier start.
+    if settings.container.is_none() {
+        paragraphs.push(format!("Connect with:\n\n    {}\n", banner::psql_command(settings.sql_listen)));
+    }
 
     let ports = Ports {
         sql: settings.sql_listen,

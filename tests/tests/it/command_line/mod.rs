@@ -1,5 +1,6 @@
 //! The command line as a newcomer or a test suite uses it: defaults, free ports, and units.
 
+mod container;
 mod first_password;
 mod hangup;
 mod libpq_certificates;
