@@ -372,7 +372,23 @@ def settings(migration, _):
     migration.postgres.crash()
 
 
+def login_trigger(migration):
+    if int(migration.source("SHOW server_version_num")) < 170000:
+        migration.checks.say("the source lacks login triggers, so they are not tried")
+        return
+    note = "CREATE OR REPLACE FUNCTION noted() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN IF {} THEN INSERT INTO public.visit VALUES (1); END IF; END$$"
+    migration.source(
+        f"CREATE TABLE visit (n int); {note.format('true')}; CREATE EVENT TRIGGER noted ON login EXECUTE FUNCTION noted()"
+    )
+    advice = ["A login event trigger (noted) writes", "DISABLE"]
+    migration.run("a login trigger that writes is named", ["--cut-over", "--skip-refused"], False, *advice)
+    migration.source(note.format("current_setting('transaction_read_only') = 'off'"))
+    migration.run("one that spares read-only sessions passes", ["--check", "--skip-refused"], True)
+    migration.source("DROP FUNCTION noted CASCADE; DROP TABLE visit")
+
+
 def objects(migration, _):
+    login_trigger(migration)
     migration.source(OBJECTS)
     remarks = ["keyless", "public.deferred", "public.child", "it is unlogged", "Large objects (1)", "a_view"]
     migration.run("the report names what is copied at the cut-over", ["--check"], True, *remarks)

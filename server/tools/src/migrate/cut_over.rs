@@ -9,30 +9,15 @@ use std::pin::pin;
 use anyhow::{Context, bail};
 use futures::{SinkExt, TryStreamExt};
 use postgres_protocol::escape::escape_literal;
-use sha2::{Digest, Sha256};
-use tokio_postgres::{Client, error::SqlState};
+use tokio_postgres::error::SqlState;
 
 use super::{
     comparison::{self, Checksum, ChecksumBuilder},
+    large_objects::LargeObjects,
     servers::{SourceDatabase, TargetDatabase, query_texts},
     subscription::Subscription,
     tables::{self, Table},
 };
-
-/// The bytes of a large object that are copied at a time.
-const CHUNK_BYTES: i32 = 1 << 20;
-
-/// Selects the next large objects after the oid `$1`, each with the statements that create it.
-const LARGE_OBJECTS: &str = "
-    SELECT m.oid, concat_ws('; ',
-        format('SELECT lo_create(%s); ALTER LARGE OBJECT %1$s OWNER TO %s', m.oid, lomowner::regrole),
-        format('COMMENT ON LARGE OBJECT %s IS ', m.oid) || quote_literal(obj_description(m.oid, 'pg_largeobject')),
-        CASE WHEN lomacl IS NOT NULL THEN format('REVOKE ALL ON LARGE OBJECT %s FROM %s', m.oid, lomowner::regrole) END,
-        (SELECT string_agg(format('GRANT %s ON LARGE OBJECT %s TO %s%s', privilege_type, m.oid,
-                                  CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
-                                  CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END), '; ')
-         FROM aclexplode(lomacl)))
-    FROM pg_largeobject_metadata m WHERE m.oid > $1 ORDER BY m.oid LIMIT 1000";
 
 /// Selects the last value of each permanent sequence.
 const SEQUENCE_VALUES: &str = "SELECT format('%I.%I %s', schemaname, sequencename, last_value)
@@ -73,8 +58,8 @@ pub(super) async fn run(
     }
 
     target.client.batch_execute("SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata").await?;
-    let large_objects =
-        hash_large_objects(&source.client, Some(&target.client)).await.context("copying the large objects")?;
+    let large_objects = LargeObjects::of_source(source).await?;
+    let copied_objects = large_objects.hash(Some(&target.client)).await.context("copying the large objects")?;
     refresh_materialized_views(source, target).await?;
 
     let mut rows = 0;
@@ -97,7 +82,7 @@ pub(super) async fn run(
     }
 
     copy_sequences(source, target).await?;
-    if hash_large_objects(&source.client, None).await? != large_objects
+    if large_objects.hash(None).await? != copied_objects
         || query_texts(&source.client, SEQUENCE_VALUES).await? != sequences
         || has_source_writes(source, subscription).await?
     {
@@ -125,7 +110,9 @@ pub(super) async fn verify_again(source: &SourceDatabase, target: &TargetDatabas
             return Ok(false);
         }
     }
-    if hash_large_objects(&source.client, None).await? != hash_large_objects(&target.client, None).await? {
+
+    let source_hash = LargeObjects::of_source(source).await?.hash(None).await?;
+    if source_hash != LargeObjects::of_target(target).hash(None).await? {
         return Ok(false);
     }
     copy_sequences(source, target).await.map(|()| true)
@@ -157,43 +144,6 @@ async fn copy_table(source: &SourceDatabase, target: &TargetDatabase, table: &Ta
     outcome?;
     end?;
     Ok(checksum.finish())
-}
-
-/// Returns a hash of the oids and contents of a database's large objects. Also creates them in `copy_to`, if given.
-async fn hash_large_objects(client: &Client, copy_to: Option<&Client>) -> anyhow::Result<Vec<u8>> {
-    let read = client.prepare("SELECT lo_get($1, $2, $3)").await?;
-    let output = match copy_to {
-        Some(target) => Some((target, target.prepare("SELECT lo_put($1, $2, $3)").await?)),
-        None => None,
-    };
-
-    let mut oid = 0_u32;
-    let mut hash = Sha256::new();
-    loop {
-        let rows = client.query(LARGE_OBJECTS, &[&oid]).await?;
-        if rows.is_empty() {
-            return Ok(hash.finalize()[..].to_vec());
-        }
-
-        for row in rows {
-            oid = row.try_get(0)?;
-            if let Some(target) = copy_to {
-                target.batch_execute(row.try_get(1)?).await?;
-            }
-
-            for offset in (0_i64..).step_by(CHUNK_BYTES as usize) {
-                let chunk: Vec<u8> = client.query_one(&read, &[&oid, &offset, &CHUNK_BYTES]).await?.try_get(0)?;
-                hash.update(format!("{oid} {} ", chunk.len()));
-                hash.update(&chunk);
-                if let Some((target, write)) = output.as_ref().filter(|_| !chunk.is_empty()) {
-                    target.execute(write, &[&oid, &offset, &chunk]).await?;
-                }
-                if chunk.len() < CHUNK_BYTES as usize {
-                    break;
-                }
-            }
-        }
-    }
 }
 
 /// Fills the materialized views that have rows at the source.

@@ -5,12 +5,12 @@ use anyhow::{Context, bail, ensure};
 use super::{
     MigrateOptions, cut_over,
     dump::{PgDump, SchemaDump},
-    extensions,
-    fence::Fence,
+    fence::{self, Fence},
     older_source,
     report::{self, AssessmentReport},
     schema,
     servers::{ClusterConnection, SourceDatabase, TargetDatabase},
+    setting_changes::{MissingRoles, SettingChanges},
     state::{Phase, State},
     subscription::Subscription,
 };
@@ -25,7 +25,12 @@ impl DatabasePair {
     /// Connects to `database`, or else to the one that `--from` names.
     pub async fn connect(options: &MigrateOptions, database: Option<&str>) -> anyhow::Result<DatabasePair> {
         let source = SourceDatabase::connect(&options.from, database).await?;
-        let cluster = ClusterConnection::connect(&options.to, &source.database).await?;
+        let cluster = ClusterConnection::connect(&options.to, &source.database).await;
+        if options.abort && cluster.is_err() {
+            fence::print_removal(&source).await?;
+        }
+
+        let cluster = cluster?;
         ensure!(cluster.system_id != source.system_id, "--from and --to name the same cluster");
         ensure!(!options.all || cluster.database == source.database, "with --all, --to must name no database");
         Ok(DatabasePair { source, cluster })
@@ -112,9 +117,16 @@ impl DatabaseMigration<'_> {
         )
     }
 
-    /// Removes the subscription after the cut-over.
+    /// Copies the settings that have changed since the start, and removes the subscription after the cut-over.
     pub async fn finish(&self, options: &MigrateOptions) -> anyhow::Result<()> {
-        let DatabasePair { source, cluster } = self.pair;
+        let source = &self.pair.source;
+        let TargetDatabase { client, database, .. } = &self.target;
+        let current = source.connect_again(&options.from).await?;
+        SettingChanges::of_database(&current, client, database, MissingRoles::Ignored)
+            .await?
+            .apply(&self.target)
+            .await?;
+
         report::print_different_roles(source, &self.target).await?;
         self.subscription().remove().await?;
 
@@ -125,9 +137,7 @@ impl DatabaseMigration<'_> {
         let state = State { phase: Phase::Complete, ..self.state.clone() };
         schema::commit_with_state(&self.target, &statements, &state, options.skip_refused).await?;
 
-        let mut remarks = older_source::remarks(source).await?;
-        remarks.extend(extensions::cron_remarks(source, cluster, options.all).await?);
-        for remark in remarks {
+        for remark in report::lasting_remarks(self.pair, options).await? {
             println!("Warning: {remark}");
         }
         Ok(())
@@ -155,14 +165,25 @@ impl DatabaseMigration<'_> {
         Ok(())
     }
 
+    /// Says how a database whose migration is complete can be moved once more.
+    pub fn advice_to_move_again(&self, options: &MigrateOptions) -> &'static str {
+        if options.all {
+            "To move the source again, use a new cluster"
+        } else if matches!(self.target.database.as_str(), "postgres" | "template1") {
+            "To move the source again, name another database or cluster in --to"
+        } else {
+            "To move the source again, drop that database in the cluster, or name another in --to"
+        }
+    }
+
     /// Fails if the application may have written to the target.
-    pub fn ensure_restartable(&self) -> anyhow::Result<()> {
-        ensure!(
-            matches!(self.state.phase, Phase::Following | Phase::Aborted),
-            "the migration has passed its cut-over, so \"{}\" may be in use; run the command without this flag",
-            self.target.database
-        );
-        Ok(())
+    pub fn ensure_restartable(&self, options: &MigrateOptions) -> anyhow::Result<()> {
+        let advice = match self.state.phase {
+            Phase::Following | Phase::Aborted => return Ok(()),
+            Phase::Verified => "Run the command without this flag to finish it, or use --abort first",
+            Phase::Complete => self.advice_to_move_again(options),
+        };
+        bail!("the migration has passed its cut-over, so \"{}\" may be in use. {advice}", self.target.database)
     }
 
     /// Aborts the migration, and empties the target.

@@ -2,15 +2,16 @@
 //!
 //! It has three parts, none of which needs a superuser, and all of which outlast this command:
 //!
-//! - The database gets `default_transaction_read_only`, which also covers sequences and DDL.
+//! - The database gets `default_transaction_read_only`, which also covers sequences and DDL. So does each role that has
+//!   turned it off for itself.
 //! - The sessions that began without that setting are ended.
 //! - Each table gets a trigger that refuses every statement which writes, because a client may ask for
 //!   `BEGIN READ WRITE`. Creating it waits for the table's open and prepared writers, so none can commit afterwards.
 //!
-//! The triggers' function has a schema of its own, so one DROP removes them all. The schema's comment is the value
-//! that the database had for the setting.
+//! The triggers' function has a schema of its own, so one DROP removes them all. The schema's comment has the values
+//! from before any fence. Several migrations may fence one source, and the last of their fences to go restores them.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, bail, ensure};
 use kv::{Clock, MonotonicClock};
@@ -21,7 +22,9 @@ use tokio_postgres::error::SqlState;
 use super::{
     extensions::HAS_USER_ROWS,
     servers::{POLL_PAUSE, SourceDatabase, digest, query_texts},
+    setting_changes::{assignment, subject_in},
     state::{self, State},
+    stored_settings::StoredSettings,
     tables,
 };
 
@@ -54,11 +57,94 @@ const PREPARED: &str = "SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE d
 const SUBSCRIPTIONS: &str = "SELECT quote_ident(subname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
                              WHERE datname = current_database() AND subenabled";
 
-/// Selects the database's own value of [`READ_ONLY`].
-const OWN_VALUE: &str = "
-    SELECT split_part(setting, '=', 2) FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase,
-         unnest(setconfig) AS setting
-    WHERE datname = current_database() AND setrole = 0 AND starts_with(setting, 'default_transaction_read_only=')";
+/// Selects the roles, each with whether the source's role may change its settings.
+const ROLES: &str = "
+    SELECT r.rolname::text, me.rolsuper OR r.oid = me.oid OR me.rolcreaterole AND NOT r.rolsuper AND (
+        current_setting('server_version_num')::int < 160000 OR pg_has_role(r.oid, 'MEMBER WITH ADMIN OPTION'))
+    FROM pg_roles r, pg_roles me WHERE me.rolname = current_user ORDER BY 1";
+
+/// The values of [`READ_ONLY`] in the database from before any fence, by role. The empty name stands for all roles.
+type FormerValues = BTreeMap<String, Option<String>>;
+
+fn role_of(key: &str) -> Option<&str> {
+    Some(key).filter(|key| !key.is_empty())
+}
+
+/// Returns the source's fences by name.
+async fn fences(source: &SourceDatabase) -> anyhow::Result<BTreeMap<String, FormerValues>> {
+    let query = "SELECT nspname::text, coalesce(obj_description(oid, 'pg_namespace'), '') FROM pg_namespace
+                 WHERE starts_with(nspname::text, $1)";
+    let mut fences = BTreeMap::new();
+    for row in source.client.query(query, &[&NAME_PREFIX]).await? {
+        // A fence must be removable even if somebody has changed its comment.
+        let former = serde_json::from_str(row.try_get(1)?).unwrap_or_else(|_| [(String::new(), None)].into());
+        fences.insert(row.try_get(0)?, former);
+    }
+    Ok(fences)
+}
+
+/// Returns the settings of the source's database and roles, as they were before any fence.
+pub(super) async fn settings_without_fences(source: &SourceDatabase) -> anyhow::Result<StoredSettings> {
+    let mut stored = StoredSettings::read(&source.client, &source.database).await?;
+    for (key, former) in fences(source).await?.into_values().flatten() {
+        let values = stored.in_database_mut(role_of(&key));
+        values.remove(READ_ONLY);
+        values.extend(former.map(|value| (READ_ONLY.to_owned(), value)));
+    }
+    Ok(stored)
+}
+
+/// Returns the roles that have turned [`READ_ONLY`] off for themselves, each with whether a fence can change that.
+async fn exempt_roles(source: &SourceDatabase, stored: &StoredSettings) -> anyhow::Result<Vec<(String, bool)>> {
+    let mut roles = Vec::new();
+    for row in source.client.query(ROLES, &[]).await? {
+        let role: &str = row.try_get(0)?;
+        let own =
+            [true, false].into_iter().find_map(|in_database| stored.of(Some(role), in_database).remove(READ_ONLY));
+        if own.is_some_and(|value| !["on", "true", "yes", "1"].contains(&value.to_lowercase().as_str())) {
+            roles.push((role.to_owned(), row.try_get(1)?));
+        }
+    }
+    Ok(roles)
+}
+
+/// Names the roles that a fence keeps only from the tables.
+pub(super) async fn remarks(source: &SourceDatabase) -> anyhow::Result<Vec<String>> {
+    let stored = StoredSettings::read(&source.client, &source.database).await?;
+    let roles = exempt_roles(source, &stored).await?.into_iter().filter(|(_, is_changeable)| !is_changeable);
+    Ok(Vec::from_iter(roles.map(|(role, _)| {
+        format!(
+            "The role {} has turned {READ_ONLY} off, and the source's role may not change that. After the cut-over it \
+             can still create tables and change sequences and large objects at the source, and that is not copied.",
+            escape_identifier(&role)
+        )
+    })))
+}
+
+/// Returns a sentence if a login event trigger writes. Behind a fence it would fail each login, also this command's.
+pub(super) async fn login_problem(source: &SourceDatabase) -> anyhow::Result<Option<String>> {
+    let query =
+        "SELECT quote_ident(evtname) FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled IN ('O', 'A')";
+    let triggers = query_texts(&source.client, query).await?;
+    if triggers.is_empty() {
+        return Ok(None);
+    }
+
+    let mut connection = source.connection.clone();
+    connection.set("options", format!("{} -c {READ_ONLY}=on", connection.get("options").unwrap_or_default()));
+    let Err(error) = connection.connect().await else { return Ok(None) };
+    let code = error.downcast_ref::<tokio_postgres::Error>().and_then(tokio_postgres::Error::code);
+    if code != Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
+        return Err(error.context("trying a read-only login at the source"));
+    }
+
+    Ok(Some(format!(
+        "A login event trigger ({}) writes, so nobody could log in once the source is read-only. Run ALTER EVENT \
+         TRIGGER … DISABLE, or let it write only while transaction_read_only is off. If the migration has begun, add \
+         --accept-schema-change.",
+        triggers.join(", ")
+    )))
+}
 
 /// Returns the privileges that the source's role lacks for a fence, as sentences.
 pub(super) async fn missing_privileges(source: &SourceDatabase) -> anyhow::Result<Vec<String>> {
@@ -74,10 +160,43 @@ pub(super) async fn missing_privileges(source: &SourceDatabase) -> anyhow::Resul
     Ok(problems)
 }
 
-/// Returns whether any migration has fenced the source.
-pub(super) async fn exists(source: &SourceDatabase) -> anyhow::Result<bool> {
-    let query = format!("SELECT '' FROM pg_namespace WHERE starts_with(nspname, '{NAME_PREFIX}')");
-    Ok(!query_texts(&source.client, &query).await?.is_empty())
+/// Returns the statements that remove the fences which `is_removed` selects by name, or `None` if there is none.
+async fn removal(source: &SourceDatabase, is_removed: impl Fn(&str) -> bool) -> anyhow::Result<Option<String>> {
+    let (removed, staying): (Vec<_>, Vec<_>) =
+        fences(source).await?.into_iter().partition(|(name, _)| is_removed(name));
+    if removed.is_empty() {
+        return Ok(None);
+    }
+
+    let schemas = Vec::from_iter(removed.iter().map(|(name, _)| escape_identifier(name))).join(", ");
+    let mut script = format!("BEGIN READ WRITE; SET LOCAL {PASSES} = on; DROP SCHEMA IF EXISTS {schemas} CASCADE;");
+
+    let roles = query_texts(&source.client, "SELECT rolname::text FROM pg_roles").await?;
+    for (key, former) in FormerValues::from_iter(removed.into_iter().flat_map(|(_, values)| values)) {
+        let is_still_needed = staying.iter().any(|(_, values)| values.contains_key(&key));
+        if is_still_needed || !(key.is_empty() || roles.contains(&key)) {
+            continue;
+        }
+
+        let subject = subject_in(&source.database, role_of(&key));
+        match former {
+            Some(value) => script.push_str(&format!(" {};", assignment(&subject, READ_ONLY, &value).sql)),
+            None => script.push_str(&format!(" ALTER {subject} RESET {READ_ONLY};")),
+        }
+    }
+    Ok(Some(format!("{script} COMMIT;")))
+}
+
+/// Prints how to remove the source's fences without their migrations, if it has any.
+pub(super) async fn print_removal(source: &SourceDatabase) -> anyhow::Result<()> {
+    if let Some(removal) = removal(source, |_| true).await? {
+        println!(
+            "A migration keeps the source's \"{}\" read-only. To undo that, use --abort with its target in --to, or \
+             run this at the source and let the clients connect again:\n  {removal}",
+            source.database
+        );
+    }
+    Ok(())
 }
 
 /// The fence of one migration.
@@ -91,32 +210,15 @@ impl<'a> Fence<'a> {
         Fence { source, name: state.name.replacen(state::NAME_PREFIX, NAME_PREFIX, 1) }
     }
 
-    /// Returns the statements that remove the fence, or `None` if there is none.
-    async fn removal(&self) -> anyhow::Result<Option<String>> {
-        let query = "SELECT obj_description(oid, 'pg_namespace') FROM pg_namespace WHERE nspname::text = $1";
-        let Some(row) = self.source.client.query_opt(query, &[&self.name]).await? else { return Ok(None) };
-
-        let action = match row.try_get::<_, Option<&str>>(0)? {
-            Some(value) => format!("SET {READ_ONLY} = {}", escape_literal(value)),
-            None => format!("RESET {READ_ONLY}"),
-        };
-        let database = escape_identifier(&self.source.database);
-        Ok(Some(format!(
-            "BEGIN READ WRITE; SET LOCAL {PASSES} = on; DROP SCHEMA {} CASCADE; \
-             ALTER DATABASE {database} {action}; COMMIT;",
-            self.name
-        )))
-    }
-
     /// Returns whether the fence exists, at least in part.
     pub async fn is_raised(&self) -> anyhow::Result<bool> {
-        Ok(self.removal().await?.is_some())
+        Ok(fences(self.source).await?.contains_key(&self.name))
     }
 
     /// Says whether the source takes writes, and if not, how to change that.
     pub async fn print(&self) -> anyhow::Result<()> {
         let database = &self.source.database;
-        match self.removal().await? {
+        match removal(self.source, |_| true).await? {
             Some(removal) => println!(
                 "The source's \"{database}\" is read-only. To undo that, run the command with --abort, or run this \
                  there and let the clients connect again:\n  {removal}"
@@ -152,16 +254,12 @@ impl<'a> Fence<'a> {
 
     /// Removes the fence, if there is one.
     pub async fn lift(&self) -> anyhow::Result<()> {
-        let Some(removal) = self.removal().await? else { return Ok(()) };
+        let Some(removal) = removal(self.source, |name| name == self.name).await? else { return Ok(()) };
         self.run_removal(&removal).await.context("making the source writable")?;
-        if exists(self.source).await? {
-            println!(
-                "Warning: another migration keeps the tables of the source's \"{}\" read-only.",
-                self.source.database
-            );
-        } else {
-            println!("The source's \"{}\" takes writes again.", self.source.database);
+        if !fences(self.source).await?.is_empty() {
+            return print_removal(self.source).await;
         }
+        println!("The source's \"{}\" takes writes again.", self.source.database);
 
         // A session keeps the setting with which it began.
         let staying = self.end_sessions().await?;
@@ -188,36 +286,33 @@ impl<'a> Fence<'a> {
         Ok(())
     }
 
-    /// Returns the database's own value of [`READ_ONLY`] from before any fence.
-    async fn former_value(&self) -> anyhow::Result<Option<String>> {
-        let of_other_fence = format!(
-            "SELECT coalesce(obj_description(oid, 'pg_namespace'), '') FROM pg_namespace
-             WHERE starts_with(nspname, '{NAME_PREFIX}')"
-        );
-        let mut values = query_texts(&self.source.client, &of_other_fence).await?;
-        if values.is_empty() {
-            values = query_texts(&self.source.client, OWN_VALUE).await?;
-        }
-        Ok(values.pop().filter(|value| !value.is_empty()))
-    }
-
     async fn make_read_only(&self) -> anyhow::Result<()> {
         let name = &self.name;
         let client = &self.source.client;
-        let database = escape_identifier(&self.source.database);
-        let mut script = format!("ALTER DATABASE {database} SET {READ_ONLY} = on;");
+        let stored = StoredSettings::read(client, &self.source.database).await?;
+        let exempt = exempt_roles(self.source, &stored).await?;
+        let changeable = exempt.into_iter().filter(|(_, is_changeable)| *is_changeable).map(|(role, _)| role);
 
-        if self.removal().await?.is_none() {
-            let former = self.former_value().await?.map_or_else(|| "NULL".to_owned(), |value| escape_literal(&value));
+        let mut script = String::new();
+        let mut former = FormerValues::from_iter(fences(self.source).await?.into_values().flatten());
+        for key in [String::new()].into_iter().chain(changeable) {
+            let present = stored.of(role_of(&key), true).remove(READ_ONLY);
+            let subject = subject_in(&self.source.database, role_of(&key));
+            script.push_str(&format!("ALTER {subject} SET {READ_ONLY} = on;"));
+            former.entry(key).or_insert(present);
+        }
+
+        if !self.is_raised().await? {
             script.push_str(&format!(
-                "CREATE SCHEMA {name}; COMMENT ON SCHEMA {name} IS {former};
+                "CREATE SCHEMA {name};
                  CREATE FUNCTION {name}.refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
                      IF current_setting('{PASSES}', true) = 'on' THEN RETURN NULL; END IF;
                      RAISE read_only_sql_transaction USING MESSAGE = 'flaredb migrate has made this database read-only',
                          HINT = 'Connect to the cluster that it has moved to.';
-                 END$$"
+                 END$$;"
             ));
         }
+        script.push_str(&format!("COMMENT ON SCHEMA {name} IS {}", escape_literal(&serde_json::to_string(&former)?)));
         client.batch_execute(&script).await?;
 
         // The function runs with the rights of each writer, so it must not be one that another role has put there.

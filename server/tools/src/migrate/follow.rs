@@ -275,7 +275,7 @@ impl<'a> MigrationFollower<'a> {
     async fn cut_over(&mut self, may_skip: bool) -> anyhow::Result<()> {
         // Whatever can be known to fail must do so while the application still writes.
         self.check_schema().await?;
-        let problems = report::missing_privileges(self.source).await?;
+        let problems = report::cut_over_problems(self.source).await?;
         ensure!(problems.is_empty(), "the cut-over cannot begin:\n  {}", problems.join("\n  "));
 
         self.fence.raise().await?;

@@ -1,10 +1,10 @@
-//! A database's locale, which decides the order of its text and the cases of its letters.
+//! A database's locale and encoding, which decide the order of its text and the cases of its letters.
 
 use anyhow::Context;
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::Client;
 
-use super::servers::SourceDatabase;
+use super::servers::{SourceDatabase, query_texts};
 
 /// The locale of a database.
 pub(super) struct Locale {
@@ -12,6 +12,8 @@ pub(super) struct Locale {
     pub clause: String,
     /// The rules of the order and of the letters, each in one spelling.
     rules: [String; 2],
+    /// The value of `flaredb start --locale` that chooses it, if there is one.
+    name: Option<String>,
 }
 
 /// Returns one spelling for all names of a locale of the C library.
@@ -39,7 +41,9 @@ impl Locale {
             _ if canonical(collate) == "c.utf8" => ["c".to_owned(), canonical(ctype)],
             _ => [canonical(collate), canonical(ctype)],
         };
-        Locale { clause, rules }
+
+        let name = (provider == "c" && canonical(collate) == canonical(ctype)).then(|| collate.to_owned());
+        Locale { clause, rules, name }
     }
 
     /// Returns the locale of a database, or `None` if there is no such database.
@@ -62,6 +66,48 @@ impl Locale {
     pub fn acts_like(&self, other: &Locale) -> bool {
         self.rules == other.rules
     }
+
+    /// Says how a database with this locale can move, although the cluster's `database` has another.
+    pub fn advice(&self, database: &str, is_whole_cluster: bool) -> String {
+        if !matches!(database, "postgres" | "template1") {
+            return "Drop it, so that the command creates it with the source's locale, or add --accept-locale."
+                .to_owned();
+        }
+
+        let new_cluster =
+            self.name.as_ref().map(|name| format!("Found a new cluster with `flaredb start --locale {name}`. Or move"));
+        let exclusion = if is_whole_cluster {
+            format!(", leaving it out here by --exclude-database {database}")
+        } else {
+            String::new()
+        };
+        format!(
+            "A built-in database keeps its locale. {} it by itself into a database of another name, with dbname in \
+             --to{exclusion}. Or add --accept-locale.",
+            new_cluster.as_deref().unwrap_or("Move")
+        )
+    }
+}
+
+/// Says what computes otherwise because the cluster stores text as UTF-8, unless the source does too.
+pub(super) async fn encoding_remark(source: &SourceDatabase) -> anyhow::Result<Option<String>> {
+    const BYTES: &str = "For text that is not ASCII, octet_length, md5 and casts to bytea change";
+
+    let encoding = query_texts(&source.client, "SELECT current_setting('server_encoding')").await?.concat();
+    let effects = match encoding.as_str() {
+        "UTF8" => return Ok(None),
+        "SQL_ASCII" => {
+            "Text that is not valid UTF-8 stops the copy. length, substr, LIKE, regular expressions and the \
+                        limits of char and varchar count characters, where the source counts bytes"
+                .to_owned()
+        }
+        // Its bytes are Unicode's first code points, so they have the same order.
+        "LATIN1" => BYTES.to_owned(),
+        _ => format!("{BYTES}, and so may its order under the collation C, which then follows Unicode's code points"),
+    };
+    Ok(Some(format!(
+        "Text is converted from {encoding} to UTF8, which a client gets unless it sets client_encoding. {effects}."
+    )))
 }
 
 #[cfg(test)]

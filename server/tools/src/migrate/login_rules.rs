@@ -3,7 +3,7 @@
 use super::{
     script::Statement,
     servers::{SourceDatabase, query_texts},
-    settings,
+    setting_changes::assignment,
 };
 
 const RULES: &str = "SELECT type, database, user_name, concat_ws(' ', address, netmask), auth_method,
@@ -75,9 +75,9 @@ impl LoginRules {
             for row in source.client.query(USER_MAPS, &[]).await? {
                 maps.push([row.try_get(0)?, row.try_get(1)?, row.try_get(2)?].map(quoted).join(" "));
             }
-            statements.push(settings::assignment("SYSTEM", "ident", &maps.join("\n")));
+            statements.push(assignment("SYSTEM", "ident", &maps.join("\n")));
         }
-        statements.push(settings::assignment("SYSTEM", "hba", &rules));
+        statements.push(assignment("SYSTEM", "hba", &rules));
         Ok(LoginRules { statements, refusals: Vec::new() })
     }
 }

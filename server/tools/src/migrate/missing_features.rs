@@ -3,33 +3,40 @@
 //! A body in PL/pgSQL is analysed only when it runs. So the names in each definition are collected, also those in the
 //! strings of a body, and the cluster is asked about each one that the source has from PostgreSQL or an extension.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use tokio_postgres::{Client, error::SqlState};
+use postgres_protocol::escape::escape_identifier;
+use tokio_postgres::{Client, Row, error::SqlState};
 
 use super::{
     dump::SchemaDump,
     script::{self, Mention},
-    servers::{SourceDatabase, TargetDatabase, is_transient, query_texts},
+    servers::{SourceDatabase, TargetDatabase, is_transient},
     tables::IS_USER_RELATION,
 };
 
-/// Selects the names of the functions that come with the server or an extension. A name that users have given to a
-/// function or a table is left out, and so is a type's, because they may stand before a parenthesis too.
-const PROVIDED_FUNCTIONS: &str = "
-    WITH functions AS (
-        SELECT proname::text AS name, NOT ({USER}) OR p.oid IN (
-            SELECT objid FROM pg_depend WHERE classid = 'pg_proc'::regclass AND deptype = 'e') AS is_provided
-        FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace)
-    SELECT name FROM functions GROUP BY name HAVING bool_and(is_provided) EXCEPT SELECT typname::text FROM pg_type";
+/// Whether the function `p` in the schema `n` comes with the server or an extension.
+const IS_PROVIDED: &str =
+    "(NOT ({USER}) OR p.oid IN (SELECT objid FROM pg_depend WHERE classid = 'pg_proc'::regclass AND deptype = 'e'))";
 
-/// Selects the system tables and views, by name and with their schema, unless a user's relation has that name too.
-const SYSTEM_RELATIONS: &str = "
-    SELECT relname::text, min(format('%I.%I', nspname, relname))
+/// Selects the name of each provided function with its [`Homes`]. The name of a user's table or type may stand before a
+/// parenthesis too, so it counts as that of a function. The names of built-in types are left out.
+const FUNCTIONS: &str = "
+    SELECT name, array_agg(DISTINCT home) FILTER (WHERE is_provided),
+           coalesce(array_agg(DISTINCT home) FILTER (WHERE NOT is_provided), '{}')
+    FROM (SELECT proname::text, nspname::text, {PROVIDED} FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+          UNION ALL SELECT typname::text, nspname::text, false FROM pg_type JOIN pg_namespace n ON n.oid = typnamespace
+    ) AS names (name, home, is_provided)
+    GROUP BY name HAVING bool_or(is_provided) AND NOT bool_or(home = 'pg_catalog' AND NOT is_provided)";
+
+/// Selects the name of each system table or view with its [`Homes`].
+const RELATIONS: &str = "
+    SELECT relname::text, array_agg(nspname::text) FILTER (WHERE NOT ({USER})),
+           coalesce(array_agg(nspname::text) FILTER (WHERE {USER}), '{}')
     FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE relkind IN ('r', 'v', 'm', 'p') GROUP BY relname HAVING NOT bool_or({USER})";
+    WHERE relkind IN ('r', 'v', 'm', 'p') GROUP BY relname HAVING NOT bool_and({USER})";
 
-/// Selects a statement for each function named `$1`, which fails with 0A000 if the function has no body.
+/// Selects a statement for each provided function named `$1`, which fails with 0A000 if the function has no body.
 ///
 /// A view is refused if it calls such a built-in function. That of an extension shows it only when it is called, which
 /// is tried for those that merely compute from texts and numbers.
@@ -44,7 +51,41 @@ const PROBES: &str = "
                    AND bool_and(typname IN ('text', 'bytea', 'int4')) AS is_called
         FROM unnest(proargtypes::oid[]) WITH ORDINALITY AS a (type, place) JOIN pg_type t ON t.oid = a.type
     ) AS arguments
-    WHERE proname::text = $1";
+    WHERE proname::text = $1 AND {PROVIDED}";
+
+fn expand(query: &str) -> String {
+    query.replace("{PROVIDED}", IS_PROVIDED).replace("{USER}", IS_USER_RELATION)
+}
+
+/// The schemas of the source that have something of one name.
+struct Homes {
+    provided: Vec<String>,
+    of_users: Vec<String>,
+}
+
+/// Whose object a name stands for.
+#[derive(PartialEq, Eq)]
+enum Referent {
+    Provided,
+    OfUsers,
+    /// The search path or the arguments decide.
+    Either,
+}
+
+impl Homes {
+    fn of(row: &Row) -> anyhow::Result<Homes> {
+        Ok(Homes { provided: row.try_get(1)?, of_users: row.try_get(2)? })
+    }
+
+    fn referent(&self, mention: &Mention) -> Referent {
+        match &mention.qualifier {
+            _ if self.of_users.is_empty() => Referent::Provided,
+            Some(schema) if !self.provided.contains(schema) => Referent::OfUsers,
+            Some(schema) if !self.of_users.contains(schema) => Referent::Provided,
+            _ => Referent::Either,
+        }
+    }
+}
 
 /// Runs a statement and undoes it. Returns whether the cluster has answered that it lacks `name`.
 async fn is_refused(client: &Client, statement: &str, name: &str) -> anyhow::Result<bool> {
@@ -69,7 +110,7 @@ async fn is_refused(client: &Client, statement: &str, name: &str) -> anyhow::Res
 
 /// Returns whether the cluster has no function of this name that works.
 async fn lacks_function(client: &Client, name: &str) -> anyhow::Result<bool> {
-    for row in client.query(PROBES, &[&name]).await? {
+    for row in client.query(&expand(PROBES), &[&name]).await? {
         if !is_refused(client, row.try_get(0)?, name).await? {
             return Ok(false);
         }
@@ -77,38 +118,57 @@ async fn lacks_function(client: &Client, name: &str) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Describes each definition of `dump` that would fail when it is used. `scratch` has the schema in an open transaction.
+/// The definitions that use something which the cluster lacks.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// Those that would fail when they are used.
+    pub unusable: Vec<String>,
+    /// Those in which the name may also be that of a user's object.
+    pub remarks: Vec<String>,
+}
+
+/// Examines the definitions of `dump`. `scratch` has the schema in an open transaction.
 pub(super) async fn find(
     source: &SourceDatabase,
     scratch: &TargetDatabase,
     dump: &SchemaDump,
-) -> anyhow::Result<Vec<String>> {
+) -> anyhow::Result<Findings> {
     let definitions = dump.0.iter().filter(|at| at.sql.starts_with("CREATE ") || at.sql.starts_with("ALTER TABLE "));
     let uses = Vec::from_iter(definitions.map(|definition| (&definition.summary, script::mentions(&definition.sql))));
-    let mentioned = BTreeSet::from_iter(uses.iter().flat_map(|(_, mentions)| mentions));
+    let key = |mention: &Mention| (mention.name.clone(), mention.is_call);
+    let mentioned = BTreeSet::from_iter(uses.iter().flat_map(|(_, mentions)| mentions).map(key));
 
-    let mut missing = BTreeSet::new();
-    for name in query_texts(&source.client, &PROVIDED_FUNCTIONS.replace("{USER}", IS_USER_RELATION)).await? {
-        let call = Mention { name, is_call: true };
-        if mentioned.contains(&call) && lacks_function(&scratch.client, &call.name).await? {
-            missing.insert(call);
+    let mut missing = BTreeMap::new();
+    for row in source.client.query(&expand(FUNCTIONS), &[]).await? {
+        let call = (row.try_get::<_, String>(0)?, true);
+        if mentioned.contains(&call) && lacks_function(&scratch.client, &call.0).await? {
+            missing.insert(call, Homes::of(&row)?);
         }
     }
 
-    for row in source.client.query(&SYSTEM_RELATIONS.replace("{USER}", IS_USER_RELATION), &[]).await? {
-        let relation = Mention { name: row.try_get(0)?, is_call: false };
-        let query = format!("SELECT FROM {} LIMIT 1", row.try_get::<_, &str>(1)?);
-        if mentioned.contains(&relation) && is_refused(&scratch.client, &query, &relation.name).await? {
-            missing.insert(relation);
+    for row in source.client.query(&expand(RELATIONS), &[]).await? {
+        let relation = (row.try_get::<_, String>(0)?, false);
+        let homes = Homes::of(&row)?;
+        let name = [&homes.provided[0], &relation.0].map(|part| escape_identifier(part)).join(".");
+        let query = format!("SELECT FROM {name} LIMIT 1");
+        if mentioned.contains(&relation) && is_refused(&scratch.client, &query, &relation.0).await? {
+            missing.insert(relation, homes);
         }
     }
 
-    let mut findings = Vec::new();
+    let mut findings = Findings::default();
     for (summary, mentions) in &uses {
-        let names = Vec::from_iter(mentions.intersection(&missing).map(|mention| mention.name.as_str()));
-        if !names.is_empty() {
-            findings.push(format!("{summary}\n    uses {}", names.join(", ")));
-        }
+        let names = |referent: Referent| {
+            let fits =
+                |mention: &&Mention| missing.get(&key(mention)).is_some_and(|at| at.referent(mention) == referent);
+            let mut names = Vec::from_iter(mentions.iter().filter(fits).map(|mention| mention.name.as_str()));
+            names.dedup();
+            (!names.is_empty()).then(|| names.join(", "))
+        };
+        findings.unusable.extend(names(Referent::Provided).map(|names| format!("{summary}\n    uses {names}")));
+        findings.remarks.extend(names(Referent::Either).map(|names| {
+            format!("{summary}\n    uses {names}, which FlareDB lacks, unless it means your own of that name.")
+        }));
     }
     Ok(findings)
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!   report ─► roles and schema ─► copy and follow ─► cut-over: fence, the rest, comparison ─► clean-up
 //!   `report`  `schema`            `subscription`     `fence`, `cut_over`, `comparison`        `subscription`
-//!             `settings`          `follow`
+//!             `setting_changes`   `follow`
 //!                              ▲ Following                                                 ▲ Verified   ▲ Complete
 //! ```
 //!
@@ -14,6 +14,7 @@
 //! With `--all`, each step is done for all databases before the next begins, and `whole_cluster` adds what belongs to
 //! none of them. So no job starts in the cluster while the source of any database takes writes.
 
+mod abort;
 mod comparison;
 mod cut_over;
 mod database;
@@ -21,6 +22,7 @@ mod dump;
 mod extensions;
 mod fence;
 mod follow;
+mod large_objects;
 mod locale;
 mod login_rules;
 mod long_keys;
@@ -33,8 +35,10 @@ mod report;
 mod schema;
 mod script;
 mod servers;
+mod setting_changes;
 mod settings;
 mod state;
+mod stored_settings;
 mod subscription;
 mod tables;
 mod whole_cluster;
@@ -59,7 +63,7 @@ use self::{
     dump::SchemaDump,
     follow::CutOverPolicy,
     servers::SourceDatabase,
-    state::Phase,
+    state::{Phase, Phases},
     whole_cluster::WholeCluster,
 };
 use crate::units::{DAY, SECOND, duration_or_seconds};
@@ -144,8 +148,14 @@ pub fn run(options: MigrateOptions) -> anyhow::Result<()> {
 async fn run_with_retries(mut options: MigrateOptions) -> anyhow::Result<()> {
     let policy = cut_over_policy(&options);
     let mut deadline = SystemClock.now();
+    let mut first_seen = None;
     for _ in 0..MAX_RETRIES {
-        let Err(error) = migrate(&mut options, &policy).await else { return Ok(()) };
+        let Err(error) = migrate(&mut options, &policy, &mut first_seen).await else { return Ok(()) };
+        // Another attempt could not tell whether a cut-over was complete before the abort began.
+        if options.abort && first_seen.is_none() {
+            return Err(error);
+        }
+
         if servers::is_transient(&error) {
             deadline = SystemClock.now() + RETRY_PATIENCE;
         } else if SystemClock.now() >= deadline || !servers::is_unreachable(&error) {
@@ -210,12 +220,27 @@ async fn assess(
     Ok(dumps)
 }
 
-/// Takes the migration from wherever it is as far as the options say.
-async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow::Result<()> {
+/// Takes the migration from wherever it is as far as the options say. An abort keeps in `first_seen` the phases that
+/// its first attempt has found.
+async fn migrate(
+    options: &mut MigrateOptions,
+    policy: &CutOverPolicy,
+    first_seen: &mut Option<Phases>,
+) -> anyhow::Result<()> {
     let pairs = connect(options).await?;
+    if options.abort && first_seen.is_none() {
+        *first_seen = Some(state::read_phases(&pairs[0].cluster.client).await?);
+    }
+    for pair in &pairs {
+        pair.cluster.lock().await?;
+    }
+    if let Some(first_seen) = first_seen {
+        return abort::run(&pairs, first_seen).await;
+    }
+
     let mut whole = None;
     if options.all {
-        whole = Some(WholeCluster::open(&pairs[0].source, pairs[0].cluster.open_for_whole_cluster().await?).await?);
+        whole = Some(WholeCluster::open(&pairs, options).await?);
     }
     if options.check {
         return assess(options, &Vec::from_iter(&pairs), whole.as_ref()).await.map(drop);
@@ -230,22 +255,15 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
         }
     }
 
-    if options.abort {
-        ensure!(!migrations.is_empty(), "there is no migration into \"{}\"", pairs[0].cluster.database);
-        for migration in &migrations {
-            migration.abort().await?;
-        }
-        return Ok(());
-    }
-
     if options.restart {
-        migrations.iter().try_for_each(DatabaseMigration::ensure_restartable)?;
+        migrations.iter().try_for_each(|migration| migration.ensure_restartable(options))?;
         for migration in std::mem::take(&mut migrations) {
             waiting.push(migration.pair);
             migration.reset().await?;
         }
         if let Some(whole) = &mut whole {
             whole.restart().await?;
+            whole.update_settings(options).await?;
         }
         options.restart = false;
     }
@@ -276,9 +294,9 @@ async fn complete(
     for migration in migrations.iter().filter(|migration| migration.state.phase == Phase::Complete) {
         ensure!(
             migration.fence().is_raised().await?,
-            "the source's \"{}\" is writable since its cut-over, and its later writes are not copied. To move it again, \
-             use a new target database or cluster",
-            migration.pair.source.database
+            "the source's \"{}\" is writable since its cut-over, and its later writes are not copied. {}",
+            migration.pair.source.database,
+            migration.advice_to_move_again(options)
         );
     }
     for migration in migrations.iter().filter(|migration| migration.state.phase == Phase::Verified) {
@@ -291,6 +309,7 @@ async fn complete(
             ensure!(moved.contains(&&name), "the source has the new database \"{name}\": run the command again");
         }
         whole.cut_over(options).await?;
+        whole.update_settings(options).await?;
     }
 
     for migration in migrations.iter().filter(|migration| migration.state.phase != Phase::Complete) {

@@ -12,14 +12,16 @@ use super::{
     database::DatabasePair,
     dump::SchemaDump,
     extensions::{self, HAS_USER_ROWS},
-    fence,
-    locale::Locale,
+    fence, large_objects,
+    locale::{self, Locale},
     long_keys, long_values, missing_features,
     schema::{self, Diagnostics, PasswordTransfer, PostDataObjects},
     script::Statement,
     servers::{SourceDatabase, TargetDatabase, digest, query_texts},
-    settings::{self, Inherited, Values},
+    setting_changes::{MissingRoles, SettingChanges},
+    settings::{self, Inherited},
     state::{NAME_PREFIX, State},
+    stored_settings::Values,
     tables::{self, IS_USER_RELATION, Table},
     whole_cluster,
 };
@@ -58,10 +60,7 @@ const UNREADABLE_LARGE_OBJECTS: &str = "
 /// Selects remarks about what the subscription does not carry. `{USER}` stands for the condition on the schema `n`,
 /// `{PREFIX}` for the start of a migration's name, and `{ALL}` for whether the whole server is moved.
 const REMARKS: &str = "
-    SELECT format('Large objects (%s) are copied at the cut-over.', count(*))
-        FROM pg_largeobject_metadata HAVING count(*) > 0
-    UNION ALL SELECT format('The materialized view %s is refreshed at the cut-over, so its rows may be newer.',
-                            c.oid::regclass)
+    SELECT format('The materialized view %s is refreshed at the cut-over, so its rows may be newer.', c.oid::regclass)
         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'm' AND relispopulated AND {USER}
     UNION ALL SELECT format('The publication %I is not moved.', pubname)
         FROM pg_publication WHERE NOT starts_with(pubname, '{PREFIX}') AND NOT {ALL}
@@ -75,10 +74,7 @@ const REMARKS: &str = "
         FROM pg_replication_slots WHERE database = current_database() AND NOT starts_with(slot_name, '{PREFIX}')
     UNION ALL SELECT format('The source invalidates a slot that idles for %s, and that of a migration idles until all '
                             'tables are copied. Set idle_replication_slot_timeout to 0 until then.', timeout)
-        FROM current_setting('idle_replication_slot_timeout', true) AS timeout WHERE timeout <> '0'
-    UNION ALL SELECT format('Text is converted from %s to UTF8, which a client gets unless it sets client_encoding.',
-                            current_setting('server_encoding'))
-        WHERE current_setting('server_encoding') <> 'UTF8'";
+        FROM current_setting('idle_replication_slot_timeout', true) AS timeout WHERE timeout <> '0'";
 
 /// Selects a description of each role, with its attributes and the roles that it is a member of.
 const ROLE_SUMMARIES: &str = r#"
@@ -136,7 +132,9 @@ impl AssessmentReport {
             scratch.client.batch_execute("BEGIN").await?;
             let statements = schema::schema_statements(source, &scratch, dump).await?;
             self.diagnostics = schema::try_statements(&scratch, &statements).await?;
-            self.unusable = missing_features::find(source, &scratch, dump).await?;
+            let findings = missing_features::find(source, &scratch, dump).await?;
+            self.unusable = findings.unusable;
+            self.remarks.extend(findings.remarks);
 
             // After a refusal, rehearsing the cut-over would only repeat it.
             if self.diagnostics.refusals.is_empty() {
@@ -183,7 +181,7 @@ impl AssessmentReport {
             if options.accept_locale || (options.all && !whole_cluster::has_user_objects(&pair.source).await?) {
                 self.remarks.push(difference);
             } else {
-                self.blockers.push(format!("{difference} Create it anew with that locale, or add --accept-locale."));
+                self.blockers.push(format!("{difference} {}", wanted.advice(database, options.all)));
             }
         }
 
@@ -210,21 +208,32 @@ impl AssessmentReport {
     }
 }
 
-/// Returns what the source's role lacks to read everything, and to fence the source.
-pub(super) async fn missing_privileges(source: &SourceDatabase) -> anyhow::Result<Vec<String>> {
+/// Returns what would make the cut-over fail or go wrong. Most are privileges that the source's role lacks.
+pub(super) async fn cut_over_problems(source: &SourceDatabase) -> anyhow::Result<Vec<String>> {
     let mut problems = query_texts(&source.client, UNREADABLE_LARGE_OBJECTS).await?;
     for name in tables::relations(&source.client, &format!("{UNREADABLE} AND {HAS_USER_ROWS}")).await? {
         problems.push(format!("The source's role cannot read all rows of {name}."));
     }
     problems.extend(fence::missing_privileges(source).await?);
+    problems.extend(fence::login_problem(source).await?);
+    problems.extend(settings::money_problems(source).await?);
     Ok(problems)
 }
 
-async fn remarks(
+/// Returns the remarks that the cut-over repeats, because they concern the time after it.
+pub(super) async fn lasting_remarks(
     DatabasePair { source, cluster }: &DatabasePair,
     options: &MigrateOptions,
-    tables: &[Table],
 ) -> anyhow::Result<Vec<String>> {
+    let mut remarks = super::older_source::remarks(source).await?;
+    remarks.extend(locale::encoding_remark(source).await?);
+    remarks.extend(extensions::cron_remarks(source, cluster, options.all).await?);
+    remarks.extend(fence::remarks(source).await?);
+    Ok(remarks)
+}
+
+async fn remarks(pair: &DatabasePair, options: &MigrateOptions, tables: &[Table]) -> anyhow::Result<Vec<String>> {
+    let DatabasePair { source, cluster } = pair;
     let mut remarks = Vec::from_iter(tables.iter().filter_map(|table| {
         let name = &table.name;
         let size = HumanBytes(table.bytes);
@@ -232,14 +241,21 @@ async fn remarks(
         Some(format!("The table {name} ({size}) is copied only at the cut-over, because {obstacle}."))
     }));
 
+    if query_texts(&source.client, UNREADABLE_LARGE_OBJECTS).await?.is_empty() {
+        remarks.extend(large_objects::remark(source).await?);
+    }
+
     let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
     remarks.extend(query_texts(&source.client, &query.replace("{ALL}", &options.all.to_string())).await?);
-    remarks.extend(super::older_source::remarks(source).await?);
     remarks.extend(long_values::remarks(source).await?);
-    remarks.extend(extensions::cron_remarks(source, cluster, options.all).await?);
+    remarks.extend(lasting_remarks(pair, options).await?);
+
     if !options.all {
-        remarks.extend(Inherited::read(source, &cluster.client).await?.remarks(&Values::new()));
+        remarks.extend(Inherited::for_database(source, &cluster.client).await?.remarks(&Values::new()));
     }
+    let changes =
+        SettingChanges::of_database(source, &cluster.client, &cluster.database, MissingRoles::Created).await?;
+    remarks.extend(changes.remarks());
 
     let passwords = match PasswordTransfer::between(source, &cluster.client).await? {
         PasswordTransfer::Copied => None,
@@ -270,8 +286,7 @@ pub(super) async fn assess(
     // One subscription at a time copies its tables, and needs a second slot for that.
     let problems = SOURCE_PROBLEMS.replace("{SLOTS}", &(databases + 1).to_string());
     let mut blockers = query_texts(&source.client, &problems).await?;
-    blockers.extend(missing_privileges(source).await?);
-    blockers.extend(settings::money_problems(source).await?);
+    blockers.extend(cut_over_problems(source).await?);
 
     let long_keys = long_keys::find(source).await?;
     blockers.extend(long_keys.blockers);
@@ -296,14 +311,19 @@ pub(super) fn conclude(reports: &[AssessmentReport], may_skip: bool) -> anyhow::
         report.print();
     }
 
-    let is_accepted = reports.iter().all(|report| report.diagnostics.refusals.is_empty() && report.unusable.is_empty());
+    let is_accepted = reports.iter().all(|report| report.diagnostics.refusals.is_empty());
+    let is_usable = reports.iter().all(|report| report.unusable.is_empty());
     ensure!(reports.iter().all(|report| report.blockers.is_empty()), "the migration cannot begin; nothing was changed");
     ensure!(
         may_skip || is_accepted,
         "FlareDB refuses a part of the schema; nothing was changed. --skip-refused goes on without that part"
     );
+    ensure!(
+        may_skip || is_usable,
+        "some definitions use what FlareDB lacks; nothing was changed. --skip-refused creates them all the same"
+    );
 
-    if is_accepted {
+    if is_accepted && is_usable {
         println!("FlareDB accepts the whole schema.");
     }
     println!(

@@ -14,8 +14,9 @@ use super::{
     fence,
     script::Statement,
     servers::{SourceDatabase, TargetDatabase, is_transient, query_texts},
-    settings::{self, StoredSettings},
+    setting_changes::{MissingRoles, SettingChanges, assignment},
     state::{SETTING, State},
+    stored_settings::StoredSettings,
     tables::{self, IS_USER_RELATION},
 };
 
@@ -157,11 +158,11 @@ impl PasswordTransfer {
     }
 }
 
-/// Returns the statements that create the roles which the cluster lacks with their settings, and those roles' names.
+/// Returns the statements that create the roles which the cluster lacks with their settings.
 pub(super) async fn create_role_statements(
     source: &SourceDatabase,
     target: &TargetDatabase,
-) -> anyhow::Result<(Vec<Statement>, BTreeSet<String>)> {
+) -> anyhow::Result<Vec<Statement>> {
     let existing = BTreeSet::from_iter(query_texts(&target.client, "SELECT rolname::text FROM pg_roles").await?);
     let mut statements = Vec::new();
     let mut created = BTreeSet::new();
@@ -191,13 +192,13 @@ pub(super) async fn create_role_statements(
         }
     }
 
-    let stored = StoredSettings::read(&source.client).await?;
+    let stored = StoredSettings::read(&source.client, &source.database).await?;
     for role in &created {
         let subject = format!("ROLE {}", escape_identifier(role));
         let values = stored.of(Some(role), false);
-        statements.extend(values.iter().map(|(name, value)| settings::assignment(&subject, name, value)));
+        statements.extend(values.iter().map(|(name, value)| assignment(&subject, name, value)));
     }
-    Ok((statements, created))
+    Ok(statements)
 }
 
 /// Returns the statements that create the roles, the database's properties and the schema in `target`. A role that the
@@ -207,13 +208,15 @@ pub(super) async fn schema_statements(
     target: &TargetDatabase,
     dump: &SchemaDump,
 ) -> anyhow::Result<Vec<Statement>> {
-    let (mut statements, created) = create_role_statements(source, target).await?;
+    let mut statements = create_role_statements(source, target).await?;
     for row in source.client.query(PROPERTIES, &[&target.database]).await? {
         statements.push(Statement::new(row.try_get(0)?));
     }
     statements.extend(query_texts(&target.client, DEFAULT_PRIVILEGE_RESETS).await?.into_iter().map(Statement::new));
     statements.extend(dump.0.iter().cloned());
-    statements.extend(settings::statements(source, target, |role| created.contains(role)).await?);
+
+    let settings = SettingChanges::of_database(source, &target.client, &target.database, MissingRoles::Created).await?;
+    statements.extend(settings.statements());
     Ok(statements)
 }
 

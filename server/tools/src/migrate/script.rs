@@ -82,6 +82,11 @@ fn token_length(text: &str) -> usize {
     }
 }
 
+/// Returns whether a token is white space or a comment.
+fn is_blank(token: &str) -> bool {
+    token.trim_ascii().is_empty() || token.starts_with("--") || token.starts_with("/*")
+}
+
 /// Returns the statements of a script, without the comments between them and without psql's own commands.
 pub(super) fn split_statements(script: &str) -> Vec<Statement> {
     let mut statements = Vec::new();
@@ -95,8 +100,7 @@ pub(super) fn split_statements(script: &str) -> Vec<Statement> {
 
     while at < script.len() {
         let token = &script[at..at + token_length(&script[at..])];
-        let is_blank = token.trim_ascii().is_empty() || ["--", "/*", "\\"].iter().any(|mark| token.starts_with(mark));
-        if !is_blank {
+        if !is_blank(token) && !token.starts_with('\\') {
             start = start.or(Some(at));
             match token {
                 "(" => parentheses += 1,
@@ -122,6 +126,8 @@ pub(super) fn split_statements(script: &str) -> Vec<Statement> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Mention {
     pub name: String,
+    /// The name before its dot.
+    pub qualifier: Option<String>,
     /// Whether a parenthesis follows it.
     pub is_call: bool,
 }
@@ -135,25 +141,38 @@ pub(super) fn mentions(sql: &str) -> BTreeSet<Mention> {
     found
 }
 
+/// Returns the name that a token is, if it is one.
+fn name_in(token: &str) -> Option<String> {
+    match token.as_bytes() {
+        [b'E' | b'e', b'\'', ..] => None,
+        [b'"', ..] => Some(token.trim_matches('"').to_owned()),
+        [first, ..] if is_word_byte(first) => Some(token.to_ascii_lowercase()),
+        _ => None,
+    }
+}
+
 /// Looks into strings that are nested at most `depth` deep.
 fn collect_mentions(mut text: &str, depth: u32, found: &mut BTreeSet<Mention>) {
+    let mut tokens = Vec::new();
     while !text.is_empty() {
         let token;
         (token, text) = text.split_at(token_length(text));
-        let is_call = text.trim_ascii_start().starts_with('(');
+        if !is_blank(token) {
+            tokens.push(token);
+        }
+    }
+
+    for (at, token) in tokens.iter().enumerate() {
+        if let Some(name) = name_in(token) {
+            let qualifier = if let [.., before, "."] = tokens[..at] { name_in(before) } else { None };
+            found.insert(Mention { name, qualifier, is_call: tokens.get(at + 1) == Some(&"(") });
+            continue;
+        }
 
         let string = match token.as_bytes() {
             [b'\'', ..] => &token[1..],
             [b'E' | b'e', b'\'', ..] => &token[2..],
             [b'$', _, ..] => token[1..].split_once('$').map_or("", |(_, body)| body),
-            [b'"', ..] => {
-                found.insert(Mention { name: token.trim_matches('"').to_owned(), is_call });
-                continue;
-            }
-            [first, ..] if is_word_byte(first) => {
-                found.insert(Mention { name: token.to_ascii_lowercase(), is_call });
-                continue;
-            }
             _ => continue,
         };
         if depth > 0 {
@@ -186,6 +205,14 @@ mod tests {
             "CREATE FUNCTION f() AS $_$ x := A ($1) + s.\"B\"(y); -- no()\n /* no() */ EXECUTE 'SELECT c(é)' $_$";
         assert_eq!(calls(body), ["B", "a", "c", "f"]);
         assert_eq!(calls("CREATE VIEW v AS SELECT a('no()'), no"), ["a"]);
+        assert_eq!(calls("CREATE VIEW v AS SELECT a /* x */ (1), b -- y\n (2), no /* ( */"), ["a", "b"]);
+    }
+
+    #[test]
+    fn a_name_has_its_qualifier() {
+        let calls = mentions("SELECT \"S\" . /* x */ a(), Pg_catalog.b(), c()").into_iter().filter(|at| at.is_call);
+        let qualifiers = Vec::from_iter(calls.map(|at| at.qualifier.unwrap_or_default()));
+        assert_eq!(qualifiers, ["S", "pg_catalog", ""]);
     }
 
     #[test]

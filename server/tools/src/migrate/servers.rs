@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use kv::{Clock, MonotonicClock};
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
@@ -32,7 +32,7 @@ const CONNECT_SECONDS: &str = "10";
 const SESSION_SETTINGS: &str = "
     SET search_path = ''; SET DateStyle = ISO; SET IntervalStyle = postgres; SET TimeZone = UTC;
     SET extra_float_digits = 3; SET bytea_output = hex; SET lc_monetary = 'C'; SET standard_conforming_strings = on;
-    SET row_security = off; SET default_transaction_read_only = off;
+    SET row_security = off; SET default_transaction_read_only = off; SET client_min_messages = notice;
     SET default_transaction_isolation = 'read committed'; SET array_nulls = on; SET xmloption = content;
     SET transform_null_equals = off; SET quote_all_identifiers = off; SET backslash_quote = safe_encoding;
     SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('statement_timeout', 'lock_timeout',
@@ -43,14 +43,20 @@ const SOURCE_OPTIONS: &str = "-c statement_timeout=0 -c row_security=off -c lc_m
     -c standard_conforming_strings=on -c array_nulls=on -c quote_all_identifiers=off";
 
 /// libpq's environment variables, and the options whose defaults they set.
-const ENVIRONMENT: [(&str, &str); 7] = [
+const ENVIRONMENT: [(&str, &str); 13] = [
     ("PGHOST", "host"),
+    ("PGHOSTADDR", "hostaddr"),
     ("PGPORT", "port"),
     ("PGUSER", "user"),
     ("PGPASSWORD", "password"),
     ("PGPASSFILE", "passfile"),
     ("PGDATABASE", "dbname"),
     ("PGOPTIONS", "options"),
+    ("PGSERVICE", "service"),
+    ("PGAPPNAME", "application_name"),
+    ("PGCONNECT_TIMEOUT", "connect_timeout"),
+    ("PGTARGETSESSIONATTRS", "target_session_attrs"),
+    ("PGLOADBALANCEHOSTS", "load_balance_hosts"),
 ];
 
 /// Returns whether an error is that of a lost connection or of a failover, after which another attempt may succeed.
@@ -79,14 +85,22 @@ pub(super) async fn query_texts(client: &Client, query: &str) -> anyhow::Result<
 
 /// Takes an advisory lock for the rest of the session, so that two runs never work on the same `subject`.
 async fn take_advisory_lock(client: &Client, subject: &str) -> anyhow::Result<()> {
+    const CAUSE: &str = "flaredb migrate is at work on this database, or a statement of an interrupted one still runs";
+
     let key = u64::from_str_radix(&digest(&format!("flaredb migrate {subject}")), 16)?.cast_signed();
+    let try_lock =
+        async || client.query_one("SELECT pg_try_advisory_lock($1::int8)", &[&key]).await?.try_get::<_, bool>(0);
+    if try_lock().await? {
+        return Ok(());
+    }
+
+    println!(
+        "Another {CAUSE}. It goes on unless you stop it. Waiting up to {} s for its end.",
+        LOCK_PATIENCE.as_secs()
+    );
     let deadline = SystemClock.now() + LOCK_PATIENCE;
-    while !client.query_one("SELECT pg_try_advisory_lock($1::int8)", &[&key]).await?.try_get::<_, bool>(0)? {
-        if SystemClock.now() >= deadline {
-            bail!(
-                "another flaredb migrate is at work on this database, or a statement of an interrupted one still runs"
-            );
-        }
+    while !try_lock().await? {
+        ensure!(SystemClock.now() < deadline, "another {CAUSE}");
         SystemClock.sleep(POLL_PAUSE).await;
     }
     Ok(())
@@ -107,10 +121,10 @@ fn add_defaults(connection: &mut ConnectionString, is_wanted: impl Fn(&str) -> b
     set_default(connection, "fallback_application_name", "flaredb migrate");
 }
 
-/// Parses a connection string of the source, and fills in its defaults.
-fn source_connection(dsn: &str) -> anyhow::Result<ConnectionString> {
+/// Parses a connection string of the source, and fills in the defaults of the options that `is_wanted` selects.
+fn source_connection(dsn: &str, is_wanted: impl Fn(&str) -> bool) -> anyhow::Result<ConnectionString> {
     let mut connection = ConnectionString::parse(dsn)?;
-    add_defaults(&mut connection, |_| true);
+    add_defaults(&mut connection, is_wanted);
     connection.add_tls_variables();
     if connection.get("hostaddr").is_none() {
         set_default(&mut connection, "host", "localhost");
@@ -150,7 +164,7 @@ pub(super) struct SourceDatabase {
 impl SourceDatabase {
     /// Connects to `database`, or else to the one that `dsn` names.
     pub async fn connect(dsn: &str, database: Option<&str>) -> anyhow::Result<SourceDatabase> {
-        let mut connection = source_connection(dsn).context("--from")?;
+        let mut connection = source_connection(dsn, |_| true).context("--from")?;
         if let Some(database) = database {
             connection.set("dbname", database);
         }
@@ -181,10 +195,18 @@ impl SourceDatabase {
         Ok(SourceDatabase { client, connection, database, major_version, is_flaredb, initial_settings, system_id, id })
     }
 
+    /// Opens another session, which begins with the settings of this moment.
+    pub async fn connect_again(&self, dsn: &str) -> anyhow::Result<SourceDatabase> {
+        let source = SourceDatabase::connect(dsn, Some(&self.database)).await?;
+        ensure!(source.id == self.id, "--from now leads to another database");
+        Ok(source)
+    }
+
     /// Returns how the cluster's nodes reach the source: by `dsn`, or else as this command does.
     pub fn connection_for_nodes(&self, dsn: Option<&str>) -> anyhow::Result<ConnectionString> {
         let Some(dsn) = dsn else { return Ok(self.connection.clone()) };
-        let mut connection = source_connection(dsn).context("--nodes-from")?;
+        // PGHOSTADDR would lead past the host that `dsn` names.
+        let mut connection = source_connection(dsn, |keyword| keyword != "hostaddr").context("--nodes-from")?;
         connection.set("dbname", self.database.clone());
         set_default(&mut connection, "user", self.connection.get("user").unwrap_or_default());
         add_password(&mut connection);
@@ -221,8 +243,7 @@ impl TargetDatabase {
     }
 }
 
-/// A connection to the cluster's database `postgres`, from which other databases are created. While it lasts, no other
-/// run can migrate into the same database.
+/// A connection to the cluster's database `postgres`, from which other databases are created.
 pub(super) struct ClusterConnection {
     pub client: Client,
     connection: ConnectionString,
@@ -252,9 +273,13 @@ impl ClusterConnection {
         ensure!(is_superuser, "--to must name a superuser");
 
         client.batch_execute(SESSION_SETTINGS).await?;
-        take_advisory_lock(&client, &format!("into {database}")).await?;
         let system_id = system_id(&client).await?;
         Ok(ClusterConnection { client, connection, database, system_id })
+    }
+
+    /// Keeps other runs from migrating into the same database while this connection lasts.
+    pub async fn lock(&self) -> anyhow::Result<()> {
+        take_advisory_lock(&self.client, &format!("into {}", self.database)).await
     }
 
     /// Connects to a database of the cluster.

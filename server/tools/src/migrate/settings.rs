@@ -1,21 +1,15 @@
-//! Gives a new connection to the target the settings that it had at the source.
-//!
-//! A session takes a setting from the first of these that has it: its role in its database, its role, its database,
-//! `ALTER ROLE ALL`, the server. The cluster's other databases share the last two, and a role that it has already. So
-//! those values move to the next narrower level that belongs to the target alone, which keeps their order.
+//! Finds the settings that the source's sessions inherit from its server, and compares them with the cluster's.
 //!
 //! No list says which settings matter. Each one that the source has changed is copied, or named with the reason.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use postgres_protocol::escape::{escape_identifier, escape_literal};
+use postgres_protocol::escape::escape_literal;
 use tokio_postgres::Client;
 
 use super::{
-    fence,
-    script::Statement,
-    servers::{SourceDatabase, TargetDatabase, query_texts},
-    state,
+    servers::{SourceDatabase, query_texts},
+    stored_settings::{StoredSettings, Values, file_settings, server_settings},
     tables::IS_USER_RELATION,
 };
 
@@ -29,14 +23,6 @@ const NEVER_INHERITED: [&str; 6] = [
     "transaction_read_only",
 ];
 
-/// Selects the settings of roles and of this database: the role or NULL, whether the setting is the database's, its
-/// name, and its value.
-const STORED: &str = "
-    SELECT rolname::text, setdatabase <> 0, name, substr(setting, length(name) + 2)
-    FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole, unnest(setconfig) AS setting,
-         split_part(setting, '=', 1) AS name
-    WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))";
-
 /// Selects the cluster's settings: the name, the built-in value, whether a session's value has an effect that the
 /// application may rely on, and whether it decides the results of statements. The log belongs to the cluster's operator.
 const KNOWN: &str = "
@@ -45,13 +31,6 @@ const KNOWN: &str = "
                AND coalesce(extra_desc, '') NOT LIKE '%no effect in FlareDB%',
            category LIKE 'Client Connection Defaults%' OR category LIKE 'Version and Platform%'
     FROM pg_settings";
-
-/// Selects the grants on settings.
-const PARAMETER_GRANTS: &str = "
-    SELECT format('GRANT %s ON PARAMETER %I TO %s%s', privilege_type, parname,
-                  CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
-                  CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END)
-    FROM pg_parameter_acl, aclexplode(paracl) WHERE grantee NOT IN (SELECT oid FROM pg_roles WHERE rolsuper) ORDER BY 1";
 
 /// Selects a row if users store `money`. `{USER}` stands for the condition on the schema `n`.
 const USES_MONEY: &str = "
@@ -92,83 +71,15 @@ pub(super) async fn read_initial(client: &Client) -> anyhow::Result<Vec<InitialS
     Ok(settings)
 }
 
-/// Whose setting it is: a role's or everybody's, and whether only in the current database.
-type Level = (Option<String>, bool);
-/// Values by the settings' names in lower case.
-pub(super) type Values = BTreeMap<String, String>;
-
-/// What ALTER ROLE and ALTER DATABASE have stored for the current database.
-pub(super) struct StoredSettings(BTreeMap<Level, Values>);
-
-impl StoredSettings {
-    pub async fn read(client: &Client) -> anyhow::Result<StoredSettings> {
-        let mut levels = BTreeMap::<Level, Values>::new();
-        for row in client.query(STORED, &[]).await? {
-            let name = row.try_get::<_, &str>(2)?.to_lowercase();
-            if !name.starts_with(state::SETTING_PREFIX) {
-                levels.entry((row.try_get(0)?, row.try_get(1)?)).or_default().insert(name, row.try_get(3)?);
-            }
-        }
-        Ok(StoredSettings(levels))
-    }
-
-    /// Returns the settings of a role, or of all roles, in the current database or in all.
-    pub fn of(&self, role: Option<&str>, is_of_database: bool) -> Values {
-        self.0.get(&(role.map(str::to_owned), is_of_database)).cloned().unwrap_or_default()
-    }
-}
-
-/// Returns what ALTER SYSTEM and the configuration files set, or `None` if the role may not read that.
-pub(super) async fn file_settings(client: &Client) -> anyhow::Result<Option<Values>> {
-    let is_readable = "SELECT '' WHERE has_table_privilege('pg_file_settings', 'SELECT')
-                                   AND has_function_privilege('pg_show_all_file_settings()', 'EXECUTE')";
-    if query_texts(client, is_readable).await?.is_empty() {
-        return Ok(None);
-    }
-
-    let query = "SELECT lower(name), setting FROM pg_file_settings WHERE setting IS NOT NULL ORDER BY seqno";
-    let mut values = Values::new();
-    for row in client.query(query, &[]).await? {
-        values.insert(row.try_get(0)?, row.try_get(1)?);
-    }
-    Ok(Some(values))
-}
-
-/// Returns the items of a setting that is a list of names, as PostgreSQL reads them.
-fn list_items(value: &str) -> Vec<String> {
-    let mut items = vec![String::new()];
-    let mut is_quoted = false;
-    let mut letters = value.chars().peekable();
-    while let Some(letter) = letters.next() {
-        let last = items.len() - 1;
-        match letter {
-            '"' if is_quoted && letters.next_if_eq(&'"').is_some() => items[last].push('"'),
-            '"' => is_quoted = !is_quoted,
-            _ if is_quoted => items[last].push(letter),
-            ',' => items.push(String::new()),
-            _ if letter.is_ascii_whitespace() => {}
-            _ => items[last].push(letter.to_ascii_lowercase()),
-        }
-    }
-    items
-}
-
-/// Returns the statement that sets a value for a `subject` of ALTER, such as `SYSTEM`.
-pub(super) fn assignment(subject: &str, name: &str, value: &str) -> Statement {
-    let items =
-        if matches!(name, "search_path" | "temp_tablespaces") { list_items(value) } else { vec![value.to_owned()] };
-    let literals = Vec::from_iter(items.iter().map(|item| escape_literal(item)));
-
-    // Applications keep secrets in their own settings, so the summary has no value.
-    let summary = format!("ALTER {subject} SET {}", escape_identifier(name));
-    Statement { sql: format!("{summary} TO {}", literals.join(", ")), summary }
-}
-
 /// What the source's sessions inherit from its server and from `ALTER ROLE ALL`, sorted by what becomes of it.
 #[derive(Default)]
 pub(super) struct Inherited {
     /// The values that the cluster lacks.
     pub to_copy: Values,
+    /// The settings that have the same value in the cluster.
+    pub equal: BTreeSet<String>,
+    /// The settings that decide the results of statements, each with the source's value unless that is hidden.
+    pub deciding: BTreeMap<String, Option<String>>,
     /// The changed settings that concern the server or its log, or that have no effect in the cluster.
     left_behind: Vec<String>,
     /// The settings whose value for other clients this connection cannot see, because it has one of its own.
@@ -178,17 +89,18 @@ pub(super) struct Inherited {
 }
 
 impl Inherited {
-    /// Compares the source with what the cluster gives the sessions of the database that `cluster` is connected to.
-    pub async fn read(source: &SourceDatabase, cluster: &Client) -> anyhow::Result<Inherited> {
-        let files = file_settings(&source.client).await?;
-        let mut inherited = Inherited { lacks_files: files.is_none(), ..Inherited::default() };
-        let mut written = files.unwrap_or_default();
-        written.extend(StoredSettings::read(&source.client).await?.of(None, false));
-
-        let cluster_stored = StoredSettings::read(cluster).await?;
+    /// Compares the source with what the cluster gives the sessions of a database that has no settings.
+    pub async fn for_database(source: &SourceDatabase, cluster: &Client) -> anyhow::Result<Inherited> {
         let mut overrides = file_settings(cluster).await?.unwrap_or_default();
-        overrides.extend(cluster_stored.of(None, false));
-        overrides.extend(cluster_stored.of(None, true));
+        overrides.extend(StoredSettings::read(cluster, "postgres").await?.of(None, false));
+        Inherited::read(source, cluster, &overrides).await
+    }
+
+    /// Compares the source with the cluster's built-in values, of which `overrides` replace some.
+    pub async fn read(source: &SourceDatabase, cluster: &Client, overrides: &Values) -> anyhow::Result<Inherited> {
+        let (mut written, is_complete) = server_settings(source).await?;
+        written.extend(StoredSettings::read(&source.client, &source.database).await?.of(None, false));
+        let mut inherited = Inherited { lacks_files: !is_complete, ..Inherited::default() };
 
         let mut known = BTreeMap::<String, (String, bool, bool)>::new();
         for row in cluster.query(KNOWN, &[]).await? {
@@ -211,6 +123,9 @@ impl Inherited {
                 continue;
             }
 
+            if decides_results {
+                inherited.deciding.insert(name.clone(), None);
+            }
             let spellings = match (origin.as_str(), &written) {
                 ("database" | "user" | "database user" | "client", Some(written)) => [written, written],
                 ("database", None) => continue,
@@ -220,8 +135,13 @@ impl Inherited {
                 }
                 _ => [shown, plain],
             };
-            let is_equal = overrides.get(name).or(built_in).is_some_and(|present| spellings.contains(&present));
-            if !is_equal && (is_changed || decides_results) {
+            if decides_results {
+                inherited.deciding.insert(name.clone(), Some(spellings[0].clone()));
+            }
+
+            if overrides.get(name).or(built_in).is_some_and(|present| spellings.contains(&present)) {
+                inherited.equal.insert(name.clone());
+            } else if is_changed || decides_results {
                 inherited.to_copy.insert(name.clone(), spellings[0].clone());
             }
         }
@@ -230,11 +150,18 @@ impl Inherited {
         for (name, value) in written {
             if !name.contains('.') || known.get(&name).is_some_and(|(_, has_effect, _)| !has_effect) {
                 inherited.left_behind.push(name);
-            } else if overrides.get(&name) != Some(&value) {
+            } else if overrides.get(&name) == Some(&value) {
+                inherited.equal.insert(name);
+            } else {
                 inherited.to_copy.insert(name, value);
             }
         }
         Ok(inherited)
+    }
+
+    /// Returns whether a setting decides results, and the value of the source's server is known.
+    pub fn knows_deciding(&self, name: &str) -> bool {
+        self.deciding.get(name).is_some_and(Option::is_some)
     }
 
     /// Names the settings. Those in `moved` are set in another way.
@@ -264,45 +191,6 @@ impl Inherited {
     }
 }
 
-/// Returns the statements that give the target's sessions the source's settings, and the grants on settings. The
-/// roles that `is_new` selects get their own settings when they are created.
-pub(super) async fn statements(
-    source: &SourceDatabase,
-    target: &TargetDatabase,
-    is_new: impl Fn(&str) -> bool,
-) -> anyhow::Result<Vec<Statement>> {
-    let stored = StoredSettings::read(&source.client).await?;
-    let present = StoredSettings::read(&target.client).await?;
-
-    let mut of_database = stored.of(None, true);
-    if fence::exists(source).await? {
-        of_database.remove(fence::READ_ONLY);
-    }
-    let mut by_role = BTreeMap::from([(None, Inherited::read(source, &target.client).await?.to_copy)]);
-    by_role.entry(None).or_default().extend(of_database);
-
-    // A role's settings for all databases come first in this order, so those for this one replace them.
-    for ((role, is_of_database), values) in &stored.0 {
-        let Some(role) = role.as_deref().filter(|role| *is_of_database || !is_new(role)) else { continue };
-        let shared = present.of(Some(role), false);
-        let missing = values.iter().filter(|(name, value)| *is_of_database || shared.get(*name) != Some(*value));
-        by_role.entry(Some(role)).or_default().extend(missing.map(|(name, value)| (name.clone(), value.clone())));
-    }
-
-    let database = escape_identifier(&target.database);
-    let mut statements = Vec::new();
-    for (role, values) in by_role {
-        let subject = match role {
-            Some(role) => format!("ROLE {} IN DATABASE {database}", escape_identifier(role)),
-            None => format!("DATABASE {database}"),
-        };
-        statements.extend(values.iter().map(|(name, value)| assignment(&subject, name, value)));
-    }
-
-    statements.extend(query_texts(&source.client, PARAMETER_GRANTS).await?.into_iter().map(Statement::new));
-    Ok(statements)
-}
-
 /// Returns a sentence for each value of `lc_monetary` under which the source's `money` means other amounts than it
 /// would in the cluster.
 pub(super) async fn money_problems(source: &SourceDatabase) -> anyhow::Result<Vec<String>> {
@@ -313,9 +201,9 @@ pub(super) async fn money_problems(source: &SourceDatabase) -> anyhow::Result<Ve
         return Ok(Vec::new());
     }
 
-    let stored = StoredSettings::read(client).await?;
-    let mut levels = Vec::from_iter(stored.0.iter().filter(|(level, _)| **level != (None, false)).map(|(_, of)| of));
-    let mut inherited = file_settings(client).await?.unwrap_or_default();
+    let stored = StoredSettings::read(client, &source.database).await?;
+    let mut levels = Vec::from_iter(stored.narrower_levels());
+    let (mut inherited, _) = server_settings(source).await?;
     inherited.extend(stored.of(None, false));
     if !stored.of(None, true).contains_key(NAME) {
         levels.push(&inherited);
@@ -340,20 +228,4 @@ pub(super) async fn money_problems(source: &SourceDatabase) -> anyhow::Result<Ve
         }
     }
     Ok(problems)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_list_of_names_is_set_item_by_item() {
-        let sql = |name, value| assignment("SYSTEM", name, value).sql;
-        assert_eq!(
-            sql("search_path", r#"$user, "a,""B'" ,Public"#),
-            r#"ALTER SYSTEM SET "search_path" TO '$user', 'a,"B''', 'public'"#
-        );
-        assert_eq!(sql("search_path", r#""""#), r#"ALTER SYSTEM SET "search_path" TO ''"#);
-        assert_eq!(sql("datestyle", "ISO, DMY"), r#"ALTER SYSTEM SET "datestyle" TO 'ISO, DMY'"#);
-    }
 }

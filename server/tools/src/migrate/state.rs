@@ -1,8 +1,11 @@
 //! How far a migration has come. It is stored as a setting of the target database, which is transactional, and which
 //! leaves the database's schemas as the source has them.
 
+use std::collections::BTreeMap;
+
 use anyhow::Context;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
+use tokio_postgres::Client;
 use uuid::Uuid;
 
 use super::servers::{TargetDatabase, digest};
@@ -40,6 +43,27 @@ impl Phase {
             Phase::Aborted => "aborted",
         }
     }
+}
+
+/// The phases of a cluster's migrations, by the names of their target databases.
+pub(super) type Phases = BTreeMap<String, Phase>;
+
+/// Reads the phases of all migrations, without waiting for the runs that work on them.
+pub(super) async fn read_phases(cluster: &Client) -> anyhow::Result<Phases> {
+    let query = "SELECT datname::text, setconfig FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase
+                 WHERE setrole = 0";
+    let mut phases = Phases::new();
+    for row in cluster.query(query, &[]).await? {
+        if let Some(state) = stored_text(&row.try_get::<_, Vec<String>>(1)?, SETTING).and_then(State::decode) {
+            phases.insert(row.try_get(0)?, state.phase);
+        }
+    }
+    Ok(phases)
+}
+
+/// Returns the value of the setting `name` in a `setconfig`.
+fn stored_text<'a>(settings: &'a [String], name: &str) -> Option<&'a str> {
+    settings.iter().find_map(|setting| setting.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// The stored state of a migration.
@@ -85,7 +109,7 @@ impl State {
                      WHERE datname = current_database() AND setrole = 0";
         let Some(row) = target.client.query_opt(query, &[]).await? else { return Ok(None) };
         let settings: Vec<String> = row.try_get(0)?;
-        let stored = settings.iter().find_map(|setting| setting.strip_prefix(name)?.strip_prefix('='));
+        let stored = stored_text(&settings, name);
         stored.map(|text| State::decode(text).with_context(|| format!("the setting {name} is damaged"))).transpose()
     }
 

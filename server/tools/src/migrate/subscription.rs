@@ -16,7 +16,7 @@ use super::{
     state::State,
     tables::{self, RelationName, Table},
 };
-use crate::postgres_client::ConnectionString;
+use crate::postgres_client::{ConnectionString, is_plain_text_warning};
 
 /// How long a disabled subscription may keep its slot before its WAL sender is terminated.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(5);
@@ -124,7 +124,8 @@ impl<'a> Subscription<'a> {
 
         self.positions().await?;
         let stored = format!("SELECT '' FROM pg_subscription WHERE subname = '{name}' AND subconninfo = $1");
-        if self.target.client.query(&stored, &[&keywords]).await?.is_empty() {
+        let is_new_connection = self.target.client.query(&stored, &[&keywords]).await?.is_empty();
+        if is_new_connection {
             self.alter(&format!("CONNECTION {connection}")).await?;
         }
         self.enable().await?;
@@ -133,10 +134,21 @@ impl<'a> Subscription<'a> {
             "c.oid IN (SELECT srrelid FROM pg_subscription_rel JOIN pg_subscription s ON s.oid = srsubid
                        WHERE subname = '{name}')"
         );
-        if tables::relations(&self.target.client, &is_subscribed).await? != table_names {
-            self.alter("REFRESH PUBLICATION").await?;
+        // A refresh also tries the connection.
+        if is_new_connection || tables::relations(&self.target.client, &is_subscribed).await? != table_names {
+            self.run_connecting(&format!("ALTER SUBSCRIPTION {name} REFRESH PUBLICATION")).await?;
         }
         Ok(())
+    }
+
+    /// Runs a statement for which a node connects to the source, and passes on its warning about plain text.
+    async fn run_connecting(&self, statement: &str) -> Result<(), tokio_postgres::Error> {
+        self.target.take_notices();
+        let outcome = self.target.client.batch_execute(statement).await;
+        if let Some(warning) = self.target.take_notices().iter().find(|notice| is_plain_text_warning(notice)) {
+            eprintln!("flaredb: warning: from the cluster's nodes, {warning}");
+        }
+        outcome
     }
 
     /// Creates the slot and the subscription. `connection` is an SQL literal.
@@ -149,7 +161,7 @@ impl<'a> Subscription<'a> {
 
         let create =
             format!("CREATE SUBSCRIPTION {name} CONNECTION {connection} PUBLICATION {name} WITH (create_slot = false)");
-        let Err(error) = self.target.client.batch_execute(&create).await else { return Ok(()) };
+        let Err(error) = self.run_connecting(&create).await else { return Ok(()) };
 
         // A slot that nobody reads would fill the source's disk.
         if !self.exists().await? {

@@ -8,16 +8,20 @@ use postgres_protocol::escape::escape_identifier;
 
 use super::{
     MigrateOptions,
+    database::DatabasePair,
     login_rules::LoginRules,
     namespaces::{self, KvService},
     report::AssessmentReport,
     schema::{self, PasswordTransfer},
     script::Statement,
     servers::{SourceDatabase, TargetDatabase, query_texts},
-    settings::{self, Inherited, StoredSettings, Values},
+    setting_changes::{MissingRoles, SettingChanges},
     state::{CLUSTER_SETTING, Phase, State},
     tables::IS_USER_RELATION,
 };
+
+/// The built-in database that is moved only if it has been added to.
+const TEMPLATE: &str = "template1";
 
 /// Selects the databases, and whether each takes connections.
 const DATABASES: &str = "SELECT datname::text, datallowconn FROM pg_database WHERE datname <> 'template0' ORDER BY 1";
@@ -53,7 +57,7 @@ pub(super) async fn databases(source: &SourceDatabase, options: &MigrateOptions)
 
         let advice = format!("to leave the database \"{name}\" out, use --exclude-database");
         ensure!(row.try_get::<_, bool>(1)?, "a database of the source takes no connections; {advice}");
-        if name == "template1" {
+        if name == TEMPLATE {
             let template = SourceDatabase::connect(&options.from, Some(&name)).await.context(advice)?;
             if !has_user_objects(&template).await? {
                 continue;
@@ -72,16 +76,24 @@ pub(super) struct WholeCluster<'a> {
     source: &'a SourceDatabase,
     /// The cluster's database `postgres`.
     target: TargetDatabase,
+    /// The database of which only the settings are moved.
+    template: Option<&'static str>,
     /// `None` before the roles and the settings are copied.
     state: Option<State>,
 }
 
 impl<'a> WholeCluster<'a> {
-    pub async fn open(source: &'a SourceDatabase, target: TargetDatabase) -> anyhow::Result<Self> {
+    /// `pairs` are the databases that are moved.
+    pub async fn open(pairs: &'a [DatabasePair], options: &MigrateOptions) -> anyhow::Result<Self> {
+        let DatabasePair { source, cluster } = &pairs[0];
+        let target = cluster.open_for_whole_cluster().await?;
         let state = State::read_from(&target, CLUSTER_SETTING).await?;
         let is_same = state.as_ref().is_none_or(|state| state.source == source.system_id);
         ensure!(is_same, "the cluster was migrated from another source");
-        Ok(WholeCluster { source, target, state })
+
+        let mut named = pairs.iter().map(|pair| &pair.source.database).chain(&options.exclude_database);
+        let template = if named.any(|name| name == TEMPLATE) { None } else { Some(TEMPLATE) };
+        Ok(WholeCluster { source, target, template, state })
     }
 
     pub fn has_begun(&self) -> bool {
@@ -99,30 +111,29 @@ impl<'a> WholeCluster<'a> {
 
     /// Returns the statements that copy the roles, the settings and the grants on namespaces, and remarks about them.
     async fn first_statements(&self) -> anyhow::Result<(Vec<Statement>, Vec<String>)> {
-        let (mut statements, _) = schema::create_role_statements(self.source, &self.target).await?;
-        let inherited = Inherited::read(self.source, &self.target.client).await?;
-        let mut of_all_roles = StoredSettings::read(&self.source.client).await?.of(None, false);
-
-        // PostgreSQL's files have much that the cluster has no use for.
-        let mut of_system = settings::file_settings(&self.source.client).await?.unwrap_or_default();
+        let mut statements = schema::create_role_statements(self.source, &self.target).await?;
         if self.source.is_flaredb {
             let grants = query_texts(&self.source.client, NAMESPACE_GRANTS).await?;
             statements.extend(grants.into_iter().map(Statement::new));
-        } else {
-            let known = query_texts(&self.target.client, "SELECT lower(name) FROM pg_settings").await?;
-            of_system.retain(|name, _| name.starts_with("cron.") && known.contains(name));
-            for (name, value) in &inherited.to_copy {
-                let is_of_system = known.contains(name) && !of_all_roles.contains_key(name);
-                let level = if is_of_system { &mut of_system } else { &mut of_all_roles };
-                level.insert(name.clone(), value.clone());
-            }
         }
 
-        for (subject, values) in [("SYSTEM", &of_system), ("ROLE ALL", &of_all_roles)] {
-            statements.extend(values.iter().map(|(name, value)| settings::assignment(subject, name, value)));
+        let (settings, mut remarks) =
+            SettingChanges::of_cluster(self.source, &self.target.client, self.template, MissingRoles::Created).await?;
+        statements.extend(settings.statements());
+        remarks.extend(settings.remarks());
+        Ok((statements, remarks))
+    }
+
+    /// Copies the settings that have changed since the start, unless the migration is complete.
+    pub async fn update_settings(&self, options: &MigrateOptions) -> anyhow::Result<()> {
+        if self.unfinished().is_none() {
+            return Ok(());
         }
-        let moved = Values::from_iter(of_system.into_iter().chain(of_all_roles));
-        Ok((statements, inherited.remarks(&moved)))
+
+        let source = self.source.connect_again(&options.from).await?;
+        let (settings, _) =
+            SettingChanges::of_cluster(&source, &self.target.client, self.template, MissingRoles::Ignored).await?;
+        settings.apply(&self.target).await
     }
 
     async fn login_rules(&self) -> anyhow::Result<LoginRules> {

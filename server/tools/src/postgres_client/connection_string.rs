@@ -202,9 +202,14 @@ impl ConnectionString {
     /// whether TLS is used; [`ConnectionString::tls`] has the rest. Fails for a bad value or an unsupported option.
     pub fn config(&self) -> anyhow::Result<Config> {
         if let Some(keyword) = UNSUPPORTED_KEYWORDS.iter().find(|keyword| self.get(keyword).is_some()) {
-            bail!("the connection option \"{keyword}\" is not supported");
+            let variable = format!("PG{}", keyword.replace('_', "").to_uppercase());
+            let origin = if std::env::var_os(&variable).is_some() { format!(" ({variable})") } else { String::new() };
+            bail!("the connection option \"{keyword}\"{origin} is not supported");
         }
-        ensure!(self.get("gssencmode") != Some("require"), "GSSAPI encryption is not supported");
+        ensure!(
+            self.get("gssencmode") != Some("require"),
+            "GSSAPI encryption is not supported, and gssencmode or PGGSSENCMODE requires it"
+        );
 
         let mut pairs = vec![format_pair("sslmode", self.ssl_mode()?.negotiation())];
         pairs.extend(self.get("keepalives_count").map(|count| format_pair("keepalives_retries", count)));

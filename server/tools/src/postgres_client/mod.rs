@@ -18,7 +18,10 @@ use tokio_postgres::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use self::plain_text::WatchedTls;
-pub use self::{connection_string::ConnectionString, plain_text::plain_text_warning};
+pub use self::{
+    connection_string::ConnectionString,
+    plain_text::{is_plain_text_warning, plain_text_warning},
+};
 
 /// Connects to the server that a connection string or URI names; see [`ConnectionString::connect`].
 pub async fn connect(conninfo: &str) -> anyhow::Result<Client> {

@@ -9,6 +9,14 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+/// The end of each warning.
+const ADVICE: &str = "say sslmode=require to refuse that, or sslmode=disable to accept it";
+
+/// Returns whether the message of a node's notice is a [`plain_text_warning`].
+pub fn is_plain_text_warning(message: &str) -> bool {
+    message.ends_with(ADVICE)
+}
+
 /// Returns the warning about a connection to `host` that preferred TLS and lacks it. `tls_failure` is the error of the
 /// attempt with TLS; without one, the server has offered none. That is worth no warning if the server is on this machine.
 pub fn plain_text_warning(host: &str, tls_failure: Option<&str>) -> Option<String> {
@@ -18,9 +26,7 @@ pub fn plain_text_warning(host: &str, tls_failure: Option<&str>) -> Option<Strin
         None if is_local => return None,
         None => "the server offers no TLS".to_owned(),
     };
-    Some(format!(
-        "the connection to \"{host}\" is not encrypted, because {reason}; say sslmode=require to refuse that, or sslmode=disable to accept it"
-    ))
+    Some(format!("the connection to \"{host}\" is not encrypted, because {reason}; {ADVICE}"))
 }
 
 /// Prints a warning, unless an earlier connection of this command has had the same.

@@ -16,8 +16,8 @@ use super::ConnectionString;
 /// The value of `sslrootcert` that selects the operating system's authorities.
 const SYSTEM_ROOTS: &str = "system";
 
-/// libpq's environment variables about TLS, and the options whose defaults they set.
-const VARIABLES: [(&str, &str); 12] = [
+/// libpq's environment variables about the protection of a connection, and the options whose defaults they set.
+const VARIABLES: [(&str, &str); 15] = [
     ("PGSSLMODE", "sslmode"),
     ("PGSSLROOTCERT", "sslrootcert"),
     ("PGSSLCERT", "sslcert"),
@@ -30,6 +30,9 @@ const VARIABLES: [(&str, &str); 12] = [
     ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version"),
     ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version"),
     ("PGCHANNELBINDING", "channel_binding"),
+    ("PGGSSENCMODE", "gssencmode"),
+    ("PGREQUIREAUTH", "require_auth"),
+    ("PGREQUIREPEER", "requirepeer"),
 ];
 
 /// The values of `sslmode`, weakest first. `allow` counts as `prefer`.
@@ -54,12 +57,16 @@ impl SslMode {
 }
 
 impl ConnectionString {
-    /// Gives each TLS option that is not set the value of its variable in this process, such as `PGSSLMODE`.
+    /// Gives each option of TLS or of the login that is not set the value of its variable, such as `PGSSLMODE`.
     pub fn add_tls_variables(&mut self) {
         for (variable, keyword) in VARIABLES {
             if self.get(keyword).is_none() {
                 self.set(keyword, std::env::var(variable).unwrap_or_default());
             }
+        }
+
+        if self.get("sslmode").is_none() && std::env::var("PGREQUIRESSL").is_ok_and(|value| value.starts_with('1')) {
+            self.set("sslmode", "require");
         }
     }
 
