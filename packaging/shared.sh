@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Definitions that the scripts `build`, `test` and `release` read.
+# Definitions that the scripts of this folder read.
 
 packaging=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 repository=$(dirname "$packaging")

@@ -62,23 +62,12 @@ jobs:
         with:
           name: packages-${{ runner.arch }}
           path: target/packages
-      - run: sudo packaging/test --from target/packages tarball oci
+      - run: sudo packaging/test --from target/packages tarball oci container
 
   # Publishing does not wait for this job: no released file comes from Nix, and nixpkgs changes on its own.
   flake:
     needs: check
-    strategy:
-      fail-fast: false
-      matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
-    runs-on: ${{ matrix.runner }}
-    timeout-minutes: 180
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: cachix/install-nix-action@630ae543ea3a38a9a4166f03376c02c50f408342 # v31
-      - run: packaging/release flake
+    uses: ./.github/workflows/flake.yml
 
   publish:
     if: github.event_name == 'push'

@@ -11,6 +11,7 @@ mod sizes;
 mod spawns;
 mod style;
 mod targets;
+mod third_party;
 mod words;
 
 /// Fails if there are any findings, listing one per line.
