@@ -1,4 +1,7 @@
 //! The demo's workload: loads TPC-C once, and keeps its terminals running through failovers.
+//!
+//! PD keeps a database on one store while all gateways use the same rows. So each node has a warehouse of its own:
+//! `tpcc run` deals out servers and warehouses in the same order, and a region's leader follows its main gateway.
 
 use std::time::Duration;
 
@@ -10,7 +13,7 @@ use tokio_postgres::NoTls;
 
 use super::{
     child::{ChildProcess, last_line},
-    nodes::Nodes,
+    nodes::{NodeProcess, Nodes},
 };
 
 /// The size flags for the demo's TPC-C data: a tenth of the specification's rows, so that it loads in seconds.
@@ -21,6 +24,8 @@ const TERMINALS_PER_NODE: usize = 3;
 const RUN_DURATION: &str = "1day";
 /// The pause between two checks whether the workload's process has ended.
 const POLL_PAUSE: Duration = Duration::from_millis(250);
+/// The pause between two checks whether a node has come back.
+const RETURN_PAUSE: Duration = Duration::from_secs(1);
 /// The pause before a failed workload is started again.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
@@ -36,9 +41,10 @@ pub(super) struct LoadOptions {
     /// The workload to run: the demo loads its data, and runs its transactions until the demo ends.
     #[arg(long)]
     workload: Option<Workload>,
-    /// The number of TPC-C warehouses to load, of about 10 MB each.
-    #[arg(long, default_value_t = 4, requires = "workload", value_parser = value_parser!(u16).range(1..=1_000))]
-    warehouses: u16,
+    /// The number of TPC-C warehouses to load, of about 10 MB each. If nodes share them, one store leads the whole
+    /// database until it is short of CPU [default: one for each node]
+    #[arg(long, requires = "workload", value_parser = value_parser!(u16).range(1..=1_000))]
+    warehouses: Option<u16>,
     /// The workload's maximum transactions per second; 0 means no limit.
     #[arg(long, default_value_t = 40, requires = "workload")]
     rate: u64,
@@ -63,12 +69,36 @@ pub(super) async fn run(nodes: &Nodes, options: &LoadOptions) {
 async fn load_and_run(nodes: &Nodes, options: &LoadOptions) -> anyhow::Result<()> {
     if !prepare_database(nodes).await? {
         println!("Loading TPC-C ...");
-        let warehouses = format!("--warehouses={}", options.warehouses);
+        let warehouses = format!("--warehouses={}", options.warehouses.map_or(nodes.ports().len(), usize::from));
         run_tpcc(nodes, &["init", "--split", &warehouses, TPCC_SIZE[0], TPCC_SIZE[1]]).await?;
     }
-    println!("TPC-C is running.");
+
+    println!("TPC-C is running. PD takes about a minute to place the leaders for this load.");
     let sessions = format!("--sessions={}", TERMINALS_PER_NODE * nodes.ports().len());
-    run_tpcc(nodes, &["run", &sessions, &format!("--rate={}", options.rate), "--duration", RUN_DURATION]).await
+    let rate = format!("--rate={}", options.rate);
+    let arguments = ["run", &sessions, &rate, "--duration", RUN_DURATION];
+
+    // A terminal that has failed over stays where it is, which would leave a restarted node idle. In a new run, each
+    // terminal begins at its own node.
+    loop {
+        let ready = nodes.ready_processes().await;
+        tokio::select! {
+            result = run_tpcc(nodes, &arguments) => return result,
+            () = wait_for_return(nodes, ready) => {}
+        }
+    }
+}
+
+/// Waits until a node has become ready. `ready` is an earlier result of [`Nodes::ready_processes`].
+async fn wait_for_return(nodes: &Nodes, mut ready: Vec<NodeProcess>) {
+    loop {
+        SystemClock.sleep(RETURN_PAUSE).await;
+        let ready_now = nodes.ready_processes().await;
+        if ready_now.iter().any(|process| !ready.contains(process)) {
+            return;
+        }
+        ready = ready_now;
+    }
 }
 
 /// Creates the extension `pg_stat_statements`, and returns whether the TPC-C data is already loaded. A row in

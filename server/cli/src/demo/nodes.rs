@@ -26,6 +26,9 @@ use crate::{
 /// The pause between two checks whether a new node is ready.
 const READY_PAUSE: Duration = Duration::from_millis(100);
 
+/// Identifies one process of a node, by the node's index and the time of the start.
+pub(super) type NodeProcess = (usize, Instant);
+
 /// The demo's nodes, each a child process. The methods identify a node by its `index`, counted from 0.
 pub(super) struct Nodes {
     ports: Vec<Ports>,
@@ -74,6 +77,19 @@ impl Nodes {
     pub fn oldest(&self) -> Option<Ports> {
         let running = (0..self.ports.len()).filter_map(|index| Some((self.running_since(index)?, index)));
         running.min().map(|(_, index)| self.ports[index])
+    }
+
+    /// Returns the processes that serve SQL.
+    pub async fn ready_processes(&self) -> Vec<NodeProcess> {
+        let mut ready = Vec::new();
+        for (index, ports) in self.ports.iter().enumerate() {
+            if let Some(started) = self.running_since(index)
+                && is_ready(ports.http).await
+            {
+                ready.push((index, started));
+            }
+        }
+        ready
     }
 
     /// Starts a node's process. Does nothing if it is already running.
