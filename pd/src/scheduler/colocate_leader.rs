@@ -71,7 +71,7 @@ fn transfer_home(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Opt
     }
 
     let reason = match home {
-        Some(home) => format!("{} belongs on {to}", home.group),
+        Some(home) => format!("{} (by oid) is busy, so {to} leads all its regions to save messages", home.group),
         None => format!("the gateway of {to} sends most of its requests"),
     };
     Some(make(view, Kind::Improve, RULE, vec![Step::TransferLeader { to }], reason))

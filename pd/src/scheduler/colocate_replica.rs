@@ -126,7 +126,9 @@ impl Copysets {
             .min_by_key(|from| view.is_led_by(*from))?;
 
         let reason = match home {
-            Some(home) => format!("{} belongs on {leader} and its copyset", home.group),
+            Some(home) => {
+                format!("{} (by oid) is busy, so its replicas gather on {leader} and its copyset", home.group)
+            }
             None => {
                 format!("the gateway of {leader} sends most of its requests, and its regions gather on the same stores")
             }
