@@ -1,4 +1,4 @@
-"""The benchmarks behind the README's table of speeds, one after another, with one binary and beside PostgreSQL 18.
+"""The benchmarks behind a release's table of speeds, one after another, with one binary and beside PostgreSQL 18.
 
     ./dev bench summary [--only NAME,…]
 

@@ -38,12 +38,18 @@ fn links_resolve() {
     cluster::output(script().arg("links")).unwrap_or_else(|error| panic!("{error}"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_readme_leads_to_a_first_query() {
+    let cluster = Cluster::start_ready(3).await;
+    run_blocks("README.md", &sql_ports(&cluster));
+}
+
 #[test]
-fn the_readme_starts_a_cluster() {
+fn nodes_are_started_by_hand() {
     let written: [u16; 9] = [26257, 26258, 26259, 5433, 5434, 5435, 8080, 8081, 8082];
     let reserved = written.map(|_| Port::reserve());
     let ports: Vec<_> = written.into_iter().zip(reserved.iter().map(Port::address)).collect();
-    run_blocks("README.md", &ports);
+    run_blocks("docs/start/by-hand.md", &ports);
 }
 
 #[test]
