@@ -174,7 +174,7 @@ impl PreparedTransactions<'_> {
     ) -> SqlResult<()> {
         let are_locks_allowed = self.config.pd.known_cluster_version().allows(Feature::LoggedPrepares);
         let locks = preparing.locks().filter(|_| are_locks_allowed).and_then(StoredLocks::encode_if_small);
-        record.has_locks_apart = locks.is_some();
+        record.locks_bytes = locks.as_ref().map_or(0, |locks| locks.len() as u64);
 
         for _ in 0..SLOT_ATTEMPTS {
             let txn = self.config.client.begin().await?;

@@ -27,8 +27,8 @@ use proto::{
     wire::LoggedChange,
 };
 
-/// A backup, or a step of the log, has the locks of further transactions only while it has less than this of them.
-const MAX_LOCKS_BYTES: usize = 16 << 20;
+/// The most bytes of the locks of all waiting transactions together. A restore sends them with the catalog, in one message.
+const MAX_LOCKS_BYTES: u64 = 16 << 20;
 
 /// Returns whether backups may have the names. It asks PD, because this node may not have heard of an upgrade yet.
 pub(super) async fn are_names_allowed(client: &Client) -> SqlResult<bool> {
@@ -37,17 +37,20 @@ pub(super) async fn are_names_allowed(client: &Client) -> SqlResult<bool> {
     Ok(is_known || pd.cluster_version().await?.allows(Feature::LoggedPrepares))
 }
 
-/// Returns the foreign records of `records`, which `snapshot` sees.
-async fn foreign_rows(snapshot: &Txn, records: Vec<PreparedRecord>) -> SqlResult<Vec<(Bytes, Bytes)>> {
+/// Returns the foreign records of `records`, which `snapshot` sees. Other waiting transactions have `bytes` of locks.
+async fn foreign_rows(snapshot: &Txn, records: Vec<PreparedRecord>, mut bytes: u64) -> SqlResult<Vec<(Bytes, Bytes)>> {
     let mut rows = Vec::new();
-    let mut bytes = 0;
     for record in records {
-        let locks = if bytes < MAX_LOCKS_BYTES { record.read_locks(snapshot).await? } else { None };
+        let mut locks = None;
+        if bytes + record.locks_bytes <= MAX_LOCKS_BYTES {
+            bytes += record.locks_bytes;
+            locks = record.read_locks(snapshot).await?;
+        }
+
         let value = match locks {
             Some(locks) => foreign_prepared::with_locks(&record, locks),
             None => foreign_prepared::name_only(&record),
         };
-        bytes += value.len();
         rows.push((foreign_prepared::key(&record), value));
     }
     Ok(rows)
@@ -61,7 +64,7 @@ pub(super) async fn backup_rows(client: &Client, snapshot: &Txn) -> SqlResult<Ve
             undecided.push(record);
         }
     }
-    foreign_rows(snapshot, undecided).await
+    foreign_rows(snapshot, undecided, 0).await
 }
 
 /// The prepared transactions of one step of the change log.
@@ -133,15 +136,20 @@ impl PreparedNames {
 
     /// Returns what the log gets from a step that ends at `snapshot`.
     pub(super) async fn changes(mut self, client: &Client, snapshot: &Txn) -> SqlResult<Vec<LoggedChange>> {
-        // A rollback frees the rows before it deletes the record, and the log may have their next writer already.
+        let mut older_bytes = 0;
         for record in prepared::read(snapshot).await? {
+            let key = foreign_prepared::key(&record);
+            // A rollback frees the rows before it deletes the record, and the log may have their next writer already.
             if !client.may_commit_above(&record.txn(), snapshot.start_ts()).await? {
-                self.end(foreign_prepared::key(&record), snapshot.start_ts());
+                self.end(key, snapshot.start_ts());
+            } else if !self.new_records.contains_key(&key) {
+                older_bytes += record.locks_bytes;
             }
         }
 
         let waiting = self.new_records.iter().filter(|(key, _)| !self.ends.contains_key(*key));
-        let rows = foreign_rows(snapshot, waiting.map(|(_, (record, _))| record.clone()).collect()).await?;
+        let rows =
+            foreign_rows(snapshot, waiting.map(|(_, (record, _))| record.clone()).collect(), older_bytes).await?;
 
         let mut changes = self.changes_of_ended();
         for (key, value) in rows {

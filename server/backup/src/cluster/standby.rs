@@ -196,7 +196,8 @@ pub struct Promotion {
 }
 
 /// Returns the locks with which the source's transaction `record` can be prepared here, or `None` if it is lost.
-fn adoptable_locks(record: &PreparedRecord) -> Option<&StoredLocks> {
+fn adoptable_locks<'a>(record: &'a PreparedRecord, cluster: &CatalogSnapshot) -> Option<&'a StoredLocks> {
+    cluster.database_by_id(record.database).filter(|database| !database.lacks_source())?;
     let changes_catalog = |mutation: &Mutation| {
         mutation.kind() != MutationKind::Lock && catalog_ranges().any(|range| range.contains(&mutation.key))
     };
@@ -205,7 +206,7 @@ fn adoptable_locks(record: &PreparedRecord) -> Option<&StoredLocks> {
 
 /// Names those of the source's prepared transactions that are lost.
 fn lost_transactions(records: &[PreparedRecord], cluster: &CatalogSnapshot) -> Vec<String> {
-    let lost = records.iter().filter(|record| adoptable_locks(record).is_none());
+    let lost = records.iter().filter(|record| adoptable_locks(record, cluster).is_none());
     let names = lost.map(|record| match cluster.database_by_id(record.database) {
         Some(database) => format!("the prepared transaction '{}' in database {}", record.gid, database.name),
         None => format!("the prepared transaction '{}'", record.gid),
@@ -215,14 +216,19 @@ fn lost_transactions(records: &[PreparedRecord], cluster: &CatalogSnapshot) -> V
 
 /// Prepares the source's transactions here, and deletes their foreign records in `txn`. Like a step, they leave out the
 /// keys that a backup would not have.
-async fn adopt_transactions(gateway: &Gateway, txn: &Txn, records: &[PreparedRecord]) -> SqlResult<()> {
+async fn adopt_transactions(
+    gateway: &Gateway,
+    txn: &Txn,
+    cluster: &CatalogSnapshot,
+    records: &[PreparedRecord],
+) -> SqlResult<()> {
     let catalog = catalog_rows(txn).await?;
     let live_keys = LiveKeys::of(&permanent_catalog(catalog.iter().map(|(key, value)| (&key[..], &value[..])))?)?;
     let data_ranges = data_ranges();
     let is_kept = |key: &[u8]| data_ranges.iter().any(|range| range.contains(key)) && live_keys.contains(key);
 
     for record in records {
-        let Some(locks) = adoptable_locks(record) else { continue };
+        let Some(locks) = adoptable_locks(record, cluster) else { continue };
         let mutations = locks.mutations.iter().filter(|mutation| is_kept(&mutation.key)).cloned().collect();
         gateway.prepared()?.adopt(record, StoredLocks { mutations }).await?;
         txn.delete(foreign_prepared::key(record))?;
@@ -264,7 +270,7 @@ pub fn promote(gateway: &Gateway, allows_loss: bool) -> BoxFuture<'_, SqlResult<
             gateway.publish(version.into()).await?;
             return Ok(Promotion { state, lost_transactions });
         }
-        if !allows_loss {
+        if !allows_loss && !state.is_promoting {
             check_nothing_is_lost(&cluster, &lost_transactions)?;
         }
 
@@ -274,7 +280,7 @@ pub fn promote(gateway: &Gateway, allows_loss: bool) -> BoxFuture<'_, SqlResult<
                 commit(&txn).await?;
                 return promote(gateway, allows_loss).await;
             }
-            adopt_transactions(gateway, &txn, &prepared).await?;
+            adopt_transactions(gateway, &txn, &cluster, &prepared).await?;
         }
 
         advance_ids(gateway, state.next_id).await?;

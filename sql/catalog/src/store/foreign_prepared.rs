@@ -40,7 +40,7 @@ pub fn name_only(record: &PreparedRecord) -> Bytes {
 /// Returns the value with which another cluster can prepare the transaction of `record`.
 pub fn with_locks(record: &PreparedRecord, locks: StoredLocks) -> Bytes {
     let mut foreign = record.clone();
-    foreign.has_locks_apart = false;
+    foreign.locks_bytes = 0;
     foreign.locks = Some(locks);
     foreign.to_stored().into()
 }

@@ -71,9 +71,9 @@ pub struct PreparedRecord {
     /// Its counts of written rows, which join the cumulative statistics when it ends.
     #[prost(message, repeated, tag = "13")]
     pub row_counts: Vec<wire::CounterStatus>,
-    /// Whether its locks are stored under [`PreparedRecord::locks_key`].
-    #[prost(bool, tag = "14")]
-    pub has_locks_apart: bool,
+    /// The size of its locks under [`PreparedRecord::locks_key`], or 0 if they are not stored.
+    #[prost(uint64, tag = "14")]
+    pub locks_bytes: u64,
     /// Its locks, in a [foreign](super::foreign_prepared) record.
     #[prost(message, optional, tag = "15")]
     pub locks: Option<StoredLocks>,
@@ -147,13 +147,13 @@ impl PreparedRecord {
 
     /// Returns the transaction's locks, if they were stored. `txn` must see the record.
     pub async fn read_locks(&self, txn: &Txn) -> SqlResult<Option<StoredLocks>> {
-        let stored = if self.has_locks_apart { txn.get(&self.locks_key()).await? } else { None };
+        let stored = if self.locks_bytes > 0 { txn.get(&self.locks_key()).await? } else { None };
         stored.map(|stored| record_of(&stored)).transpose()
     }
 
     /// Deletes the record in `txn`.
     pub fn delete(&self, txn: &Txn) -> SqlResult<()> {
-        if self.has_locks_apart {
+        if self.locks_bytes > 0 {
             txn.delete(self.locks_key())?;
         }
         Ok(txn.delete(self.key())?)

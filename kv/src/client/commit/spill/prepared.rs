@@ -89,6 +89,8 @@ pub struct PreparingTxn {
     reads: SerializableReads,
     gate: CommitGate,
     locks: Option<Vec<Mutation>>,
+    /// Whether another cluster has prepared it first.
+    is_copy: bool,
 }
 
 /// Returns the mutation that stores the same lock in a transaction without savepoints or row locks in memory.
@@ -160,7 +162,8 @@ impl Txn {
             lock_ranges,
             reads: is_serializable.then(|| reads.spans.clone()),
         };
-        Ok(PreparingTxn { txn_info: prepared, spill_state: spilled, reads, gate: self.commit_gate().clone(), locks })
+        let gate = self.commit_gate().clone();
+        Ok(PreparingTxn { txn_info: prepared, spill_state: spilled, reads, gate, locks, is_copy: false })
     }
 
     /// Spills the buffered writes. Returns them if they are the transaction's first to be spilled.
@@ -202,6 +205,7 @@ impl Txn {
                 reads: nothing_to_validate,
                 gate: self.commit_gate().clone(),
                 locks: Some(locks),
+                is_copy: true,
             })
         })
     }
@@ -265,9 +269,11 @@ impl SpillState {
     /// Begins a batch of sorted `mutations` that were never buffered.
     fn begin_batch_of(&mut self, mutations: Vec<Mutation>, locks_to_verify: Vec<LockToVerify>) -> InFlightSpill {
         // A durable row lock is stored under a key of its own, which the final commit or rollback must cover.
-        let stored_key = |mutation: &Mutation| match durable_row_lock::is_lock_mutation(mutation) {
-            true => durable_row_lock::record_key(&mutation.key, &mutation.value, self.locks_guard.start_ts),
-            false => mutation.key.clone(),
+        let stored_key = |mutation: &Mutation| {
+            if durable_row_lock::is_lock_mutation(mutation) {
+                return durable_row_lock::record_key(&mutation.key, &mutation.value, self.locks_guard.start_ts);
+            }
+            mutation.key.clone()
         };
         let stored_keys = Vec::from_iter(mutations.iter().map(stored_key));
         self.locks_guard.record_spilled_keys(stored_keys.iter().map(|key| &key[..]));
@@ -320,6 +326,8 @@ impl PreparingTxn {
                 })
             };
             self.gate.pass()?;
+            // Whoever sees a copy prepared relies on it, also if this call fails. Without the heartbeat its locks expire.
+            guard.is_resolved.fetch_or(self.is_copy, Ordering::SeqCst);
             let result = client.call(primary, client.new_operation_deadline(), request).await;
             let (_, reply) = result.map_err(|error| Error::CommitUnknown(error.to_string()))?;
             match reply.response.body {
