@@ -17,6 +17,10 @@ fn main() {
         .boxed(".flaredb.v1.ScanSpansRequest.leader_read")
         .boxed(".flaredb.v1.KvResponse.leader_read")
         .boxed(".flaredb.v1.RegionStatus.placement")
+        .boxed(".flaredb.v1.RegionStatus.hold")
+        .boxed(".flaredb.v1.PdRequest.body.operations")
+        .boxed(".flaredb.v1.OperationsRequest.action.start")
+        .boxed(".flaredb.v1.OperationsRequest.action.finish")
         .compile_fds(descriptors)
         .expect("messages are generated");
 }

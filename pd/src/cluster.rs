@@ -23,7 +23,12 @@ use proto::{
 
 pub use region_view::{CAUGHT_UP_ENTRIES, Load, Progress, RegionView};
 
-use crate::{ClockReading, placement_rules::PlacementRules, rules::DOWN_AFTER_MS};
+use crate::{
+    ClockReading,
+    admin::holds::{HoldChange, Holds},
+    placement_rules::PlacementRules,
+    rules::DOWN_AFTER_MS,
+};
 
 /// The time without a heartbeat after which a store counts as disconnected, in ms. Stores send one heartbeat a second.
 pub const DISCONNECTED_AFTER_MS: u64 = 5_000;
@@ -201,6 +206,7 @@ pub struct Cluster {
     /// The regions that each store leads, so that a store's report is processed without scanning all regions.
     by_leader: BTreeMap<StoreId, Leaderships>,
     placement_rules: PlacementRules,
+    holds: Holds,
     /// Incremented whenever a region changes in a way that matters to planning.
     revision: u64,
 }
@@ -218,6 +224,7 @@ impl Default for Cluster {
             by_start: BTreeMap::new(),
             by_leader: BTreeMap::new(),
             placement_rules: PlacementRules::default(),
+            holds: Holds::default(),
             revision: 0,
         }
     }
@@ -254,6 +261,16 @@ impl Cluster {
     pub fn set_placement_rules(&mut self, rules: PlacementRules) {
         self.placement_rules = rules;
         self.revision += 1;
+    }
+
+    /// The keys that administrators have placed by hand.
+    pub fn holds(&self) -> &Holds {
+        &self.holds
+    }
+    /// Adds, replaces or removes holds.
+    pub fn change_holds(&mut self, changes: Vec<HoldChange>) {
+        self.revision += changes.len() as u64;
+        self.holds.apply(changes);
     }
 
     /// Adds or replaces a store's durable record.

@@ -16,6 +16,8 @@
 //! kind 9  id 0         the service safe points and the timeline: wire::ServiceSafePoints
 //! kind 10 id 0         the clock history: wire::ClockHistory
 //! kind 11 id 0         the id of the cluster whose addresses the stores' records hold: u64 BE
+//! kind 12 id sequence  an administrator's operation: wire::Operation
+//! kind 13 id sequence  the hold that this operation has left: wire::Hold
 //! kind 15 id 0         the base values of the cluster's settings: wire::ClusterSettings
 //! ```
 //!
@@ -37,6 +39,8 @@ const KIND_CLUSTER_VERSION: u32 = 8;
 const KIND_SERVICE_SAFE_POINTS: u32 = 9;
 const KIND_CLOCK_HISTORY: u32 = 10;
 const KIND_CLUSTER_ID: u32 = 11;
+const KIND_OPERATION: u32 = 12;
+const KIND_HOLD: u32 = 13;
 const KIND_BASE_SETTINGS: u32 = 15;
 
 fn key(kind: u32, id: u64) -> Bytes {
@@ -93,6 +97,14 @@ pub fn cluster_id() -> Bytes {
 /// The key of the clock history.
 pub fn clock_history() -> Bytes {
     key(KIND_CLOCK_HISTORY, 0)
+}
+/// The key of an administrator's operation.
+pub fn operation(sequence: u64) -> Bytes {
+    key(KIND_OPERATION, sequence)
+}
+/// The key of the hold that an operation has left.
+pub fn hold(sequence: u64) -> Bytes {
+    key(KIND_HOLD, sequence)
 }
 /// The range of all of PD's keys.
 pub fn all() -> KeyRange {

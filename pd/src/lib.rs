@@ -15,7 +15,8 @@
 //! PD's logic consists of pure state machines: time comes in as [`ClockReading`], and state to persist goes out as a
 //! value that [`Service`] writes before it responds. Only a few things are durable: the stores, the upper bound of
 //! issued timestamps, the clock history, the next ids, the published catalog version, the GC safe point, the disabled
-//! schedulers and the placement rules. A new PD rebuilds everything else from the reports of stores and gateways.
+//! schedulers, the placement rules, and the operations and holds of administrators ([`admin`]). A new PD rebuilds
+//! everything else from the reports of stores and gateways.
 //!
 //! # Placement
 //!
@@ -47,6 +48,7 @@
 //! PD opens no connections (stores and clients call it) and executes nothing on stores. It knows neither Raft nor how
 //! region 1 is reached; `node` provides that as a [`MetaStore`].
 
+pub mod admin;
 pub mod base_settings;
 pub mod catalog_lease;
 pub mod checker;

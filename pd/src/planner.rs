@@ -57,11 +57,11 @@ impl Round<'_> {
         self.scheduling_view.operators.running().len() + self.plans.len() >= self.scheduling_view.rules.limits.operators
     }
 
-    /// Adds a plan, unless the round is full or an earlier plan changes one of its regions.
+    /// Adds a plan, unless the round is full, or an earlier plan or a hold has one of its regions.
     fn try_add_plan(&mut self, plan: Plan) {
-        let regions = || plan.neighbour().into_iter().chain([plan.region]);
-        if !self.is_full() && !regions().any(|region| self.busy.contains(&region)) {
-            self.busy.extend(regions());
+        let is_busy = plan.regions().any(|region| self.busy.contains(&region));
+        if !self.is_full() && !is_busy && !self.scheduling_view.breaks_hold(&plan) {
+            self.busy.extend(plan.regions());
             self.scheduling_view.count(&plan);
             self.plans.push(plan);
         }
@@ -113,7 +113,8 @@ fn run_checkers(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Opti
             || !scheduling_view.has_room(plan)
             || !scheduling_view.operators.is_cooling(scheduling_view.now, plan)
     };
-    let plan = checkers.iter().filter_map(|check| check(scheduling_view, view)).find(counts)?;
+    let plans = checkers.iter().filter_map(|check| check(scheduling_view, view));
+    let plan = plans.filter(|plan| !scheduling_view.breaks_hold(plan)).find(counts)?;
 
     let outranks_running = running_kind.is_none_or(|running_kind| plan.kind > running_kind);
     (outranks_running && scheduling_view.has_room(&plan)).then_some(plan)

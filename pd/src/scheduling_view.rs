@@ -12,6 +12,7 @@ use proto::{Peer, RegionId, StoreId, placement::PlacementPolicy, wire::StoreStat
 
 use crate::{
     ClockReading, Cluster,
+    admin::holds,
     cluster::{CpuLevel, RegionView},
     groups::{Homes, PlacementGroups, read_replicas::ReadReplicas},
     operator::{Operators, Plan},
@@ -99,6 +100,8 @@ pub struct SchedulingView<'a> {
     pub homes: Arc<Homes>,
     /// Where read replicas are wanted. Empty unless the view is [`Self::with_groups`].
     pub read_replicas: Arc<ReadReplicas>,
+    /// The regions that an administrator holds, each with the store that shall lead it.
+    pub held: Arc<BTreeMap<RegionId, Option<StoreId>>>,
     /// The number of splits and merges in progress.
     pub borders: usize,
 }
@@ -175,6 +178,7 @@ impl<'a> SchedulingView<'a> {
             eligibilities,
             homes: Arc::default(),
             read_replicas: Arc::default(),
+            held: Arc::new(cluster.holds().by_region(cluster)),
             borders: 0,
         };
         for operator in operators.running() {
@@ -293,13 +297,14 @@ impl<'a> SchedulingView<'a> {
         view.leader.is_some() && view.term.0 > 0 && !self.operators.holds(view.id())
     }
     /// Returns whether an optimization such as balancing may change the region: no operator is running on it, it needs
-    /// no repair, and it is not PD's own region.
+    /// no repair, nobody holds it, and it is not PD's own region.
     pub fn is_movable(&self, view: &RegionView) -> bool {
         let eligibility = self.eligibility(view);
         self.is_free(view)
             && !self.spans_policies(view)
             && view.is_settled()
             && view.id() != proto::PD_REGION
+            && !self.held.contains_key(&view.id())
             && view.region.peers.iter().all(|p| self.is_live(p.store) && eligibility.allows(p.store))
     }
     /// Returns whether the `colocate-leader` scheduler decides where the region is led: by its group's home, or by the
@@ -316,6 +321,10 @@ impl<'a> SchedulingView<'a> {
             gateway.cpu == CpuLevel::Spare && gateway.takes_leaders() && view.has_voter_on(gateway.store)
         };
         holds && self.may_lead(view, gateway.store) && !self.rules.disabled.contains(colocate_leader::RULE)
+    }
+    /// Returns whether the plan would undo an administrator's move.
+    pub fn breaks_hold(&self, plan: &Plan) -> bool {
+        holds::yields_to_hold(plan) && plan.regions().any(|region| self.held.contains_key(&region))
     }
     /// Returns whether the plan fits the concurrency limits.
     pub fn has_room(&self, plan: &Plan) -> bool {

@@ -11,6 +11,7 @@ mod admin;
 mod catalog;
 mod groups;
 mod heartbeat;
+mod operations;
 mod operators;
 mod placement;
 mod safe_point;
@@ -43,6 +44,7 @@ use self::{settings::SettingsState, timestamps::TimestampOracle};
 use crate::{
     CatalogLeases, ClockReading, Cluster, Gateways, MetaError, MetaStore, MetaWrite, Operators, PlacementGroups, Rules,
     SafePoint, Tso,
+    admin::Operations,
     ids::{self, NextIds, Sequence},
     keys,
     planner::PlanningInputs,
@@ -144,6 +146,7 @@ struct State {
     gateways: Gateways,
     groups: PlacementGroups,
     operators: Operators,
+    operations: Operations,
     safe_point: SafePoint,
     rules: Rules,
     settings: SettingsState,
@@ -166,6 +169,8 @@ pub struct Service {
     oracle: Mutex<TimestampOracle>,
     /// Serializes durable changes, so that a persisted value never goes backward.
     write_lock: tokio::sync::Mutex<()>,
+    /// Serializes the steps of operations. Lock order: this one first, then `write_lock`.
+    operations_lock: tokio::sync::Mutex<()>,
     /// Set when the service must not be used any more: it has resigned, or a write to region 1 has an unknown outcome.
     failed: AtomicBool,
     /// A counter that wakes the long-polling calls. It is incremented on every state change that they may be waiting
@@ -192,6 +197,7 @@ impl Service {
         let mut cluster = Cluster::new(now, stores, settings.founded.clone());
         let (placement_rules, placement_read_ts) = placement::load(&durable)?;
         cluster.set_placement_rules(placement_rules);
+        cluster.change_holds(operations::load_holds(&durable)?);
         let safe_point = safe_point::load(&durable, rules.gc, now)?;
 
         let mut state = State {
@@ -205,6 +211,7 @@ impl Service {
             gateways: Gateways::new(now.monotonic_ms),
             groups: PlacementGroups::new(now),
             operators: Operators::new(settings.term),
+            operations: operations::load(&durable)?,
             safe_point,
             rules,
             version: version::load(&durable, settings.founded_version)?,
@@ -233,6 +240,7 @@ impl Service {
             oracle: Mutex::new(oracle),
             state: Mutex::new(state),
             write_lock: tokio::sync::Mutex::new(()),
+            operations_lock: tokio::sync::Mutex::new(()),
             failed: AtomicBool::new(false),
             change_notifier: watch::channel(0).0,
         })
@@ -335,11 +343,7 @@ impl Service {
             Body::ScanRegions(r) => {
                 let range: KeyRange = r.range.clone().unwrap_or_default().into();
                 let state = self.state.lock();
-                let status = |view| {
-                    let mut placement = violations::placement_of(view, &state.cluster, &state.rules, now);
-                    placement.violations.extend(violations::of_operator(view, &state.cluster, &state.operators));
-                    wire::RegionStatus { placement: Some(Box::new(placement)), ..view.into() }
-                };
+                let status = |view| self.region_status(&state, now, view);
                 let regions = state.cluster.regions(&range, r.limit as usize).into_iter().map(status).collect();
                 Out::ScanRegions(ScanRegionsResponse { regions })
             }
@@ -350,6 +354,7 @@ impl Service {
                 Out::ClusterStatus(ClusterStatusResponse { safe_point, clock_history, ..self.cluster_status(now) })
             }
             Body::Plan(r) => Out::Plan(self.plan_admin_request(now, r).await?),
+            Body::Operations(r) => Out::Operations(self.operations(now, r).await?),
             Body::Operators(r) => Out::Operators(self.list_operators(now, r)),
             Body::CancelOperator(r) => Out::CancelOperator(self.cancel_operator(now, r)?),
             Body::StoreChange(r) => Out::StoreChange(self.change_store(now, r).await?),

@@ -57,6 +57,8 @@ pub enum Feature {
     LoggedPrepares,
     /// A database whose cron jobs and row-level TTL are paused.
     PausedJobs,
+    /// The operations and holds of administrators among PD's durable records.
+    StoredOperations,
     /// A table named [`UPGRADE_TEST_TABLE`]. It stands for a new format in the tests of rolling upgrades.
     UpgradeTest,
 }
@@ -74,6 +76,7 @@ impl Feature {
             | Feature::XidLogs
             | Feature::NamedRows
             | Feature::PausedJobs
+            | Feature::StoredOperations
             | Feature::EncryptedSource
             | Feature::BackedUpBranches
             | Feature::LoggedPrepares
@@ -100,6 +103,7 @@ impl Feature {
             Feature::BackedUpBranches => "backups of unfilled branches",
             Feature::LoggedPrepares => "prepared transactions in backups",
             Feature::PausedJobs => "pausing the jobs of a database",
+            Feature::StoredOperations => "operations that outlast a change of PD",
             Feature::UpgradeTest => "the table that tests upgrades",
         }
     }

@@ -110,7 +110,8 @@ fn node_json(server: &Server) -> Value {
 }
 
 fn replicas_json(server: &Server) -> Value {
-    server.node.replicas().iter().map(tools::debug::region).collect()
+    let regions = server.node.replicas().into_iter().map(admin::region_message);
+    regions.map(|region| tools::debug::region_json(&region)).collect()
 }
 
 fn jobs_json(server: &Server) -> Value {

@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use admin::AdminService;
 use anyhow::{Context, ensure};
 use columnar::{Limits, RowScan};
 use console_api::Console;
@@ -93,6 +94,7 @@ pub struct Server {
     pub tasks: Tasks,
     threads: Arc<StoreThreads>,
     routes: Arc<Routes>,
+    admin: AdminService,
     stopping: watch::Sender<bool>,
     /// The node's certificate.
     pub tls: Option<Arc<Tls>>,
@@ -227,7 +229,16 @@ impl Server {
         settings.memory.enforce(&node);
         tasks.spawn_restartable("memory watch", crate::memory::watch);
 
+        let stopping = watch::Sender::new(false);
+        let backups = backup::LocalNode {
+            address: settings.advertise.clone(),
+            tls: tls.clone(),
+            routes: routes.clone(),
+            key_command: settings.security.backup_key_command.clone(),
+        };
+        let admin = AdminService::new(node.clone(), sql_listener.clone(), backups, stopping.subscribe());
         let console_host = console_api::Host {
+            admin: admin.clone(),
             node: node.clone(),
             sql_listener: sql_listener.clone(),
             tasks: tasks.clone(),
@@ -248,7 +259,8 @@ impl Server {
             tasks,
             threads,
             routes,
-            stopping: watch::Sender::new(false),
+            admin,
+            stopping,
             settings,
             query_engines: engines,
             storage,
@@ -264,6 +276,7 @@ impl Server {
         let services = Services {
             node: self.node.clone(),
             sql_listener: self.sql_listener.clone(),
+            admin: self.admin.clone(),
             console: self.console.clone(),
             tasks: self.tasks.clone(),
             server: Arc::downgrade(&self),
@@ -345,11 +358,7 @@ impl Server {
             trust: settings.trust(),
         });
 
-        let address = settings.advertise.clone();
-        let tls = self.tls.clone();
-        let routes = self.routes.clone();
-        let key_command = settings.security.backup_key_command.clone();
-        let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes, key_command };
+        let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), node: self.admin.backups.clone() };
         backups
             .start(self.tasks.supervisor(), self.stopping.subscribe())
             .context("starting the thread for scheduled backups")?;

@@ -22,14 +22,19 @@ PACKAGES = [
 
 def restart_with_packages(more: Iterable[str] = ()) -> None:
     """Runs this program again with the cached Python that has PACKAGES and `more`, unless it is that Python."""
-    environment = CACHE / "arrow"
+    restart_in_environment("arrow", [*PACKAGES, *more])
+
+
+def restart_in_environment(name: str, packages: Iterable[str]) -> None:
+    """Runs this program again in the cached environment `name`, with `packages`, unless it runs there."""
+    environment = CACHE / name
     if sys.prefix == str(environment):
         return
 
     if not (environment / "bin/pip").exists():
         venv.create(environment, with_pip=True)
     python = str(environment / "bin/python")
-    subprocess.run([python, "-m", "pip", "install", "--quiet", *PACKAGES, *more], check=True)
+    subprocess.run([python, "-m", "pip", "install", "--quiet", *packages], check=True)
 
     os.execv(python, [python, *sys.orig_argv[1:]])
 

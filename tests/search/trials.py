@@ -22,6 +22,7 @@ FAULTS = (
     ("bounds --seconds 90 --seed {seed}", 110),
     ("branches --seconds 30 --rounds 1 --seed {seed}", 80),
     ("churn --minutes 1", 80),
+    ("admin-api --minutes 1 --kills", 100),
     ("copies --runs 2 --seed {seed}", 80),
     ("damage --runs 5 --seed {seed}", 80),
     ("large-writes --seconds 45 --restores 1 --seed {seed}", 150),

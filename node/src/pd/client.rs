@@ -482,6 +482,18 @@ impl PdClient {
         }
     }
 
+    /// Starts, reads or ends the long operations of administrators. A refusal is a part of the response.
+    pub async fn operations(
+        &self,
+        action: wire::operations_request::Action,
+    ) -> Result<wire::OperationsResponse, PdError> {
+        let request = Box::new(wire::OperationsRequest { action: Some(action) });
+        match self.call(Body::Operations(request), self.deadline()).await? {
+            Out::Operations(response) => Ok(response),
+            _ => Err(unexpected_response()),
+        }
+    }
+
     /// Drains a store, cancels its draining, or removes it.
     pub async fn change_store(&self, request: StoreChangeRequest) -> Result<StoreChangeResponse, PdError> {
         match self.call(Body::StoreChange(request), self.deadline()).await? {

@@ -600,6 +600,7 @@ pub fn region_status(replica: &ReplicaStatus, sizes: &RegionSizes, load: &LoadMe
         approximate_keys: size.keys,
         affinity: if leads { load.affinity(now, view.region.id, view.peer.store, view.term) } else { None },
         placement: None,
+        hold: None,
         append_key: sizes.append_key(&view.region, now).unwrap_or_default(),
     }
 }

@@ -1,6 +1,7 @@
 //! Checkers, one per file, find what must be repaired in a region. They run in order of urgency; the first plan wins.
 
 pub mod constraints;
+pub mod held_leader;
 pub mod joint_state;
 pub mod leader_preference;
 pub mod merge_regions;
@@ -27,6 +28,7 @@ pub const CHECKERS: &[Checker] = &[
     store_leaving::check,
     constraints::check,
     zone_spread::check,
+    held_leader::check,
     leader_preference::check,
     split_region::check,
     merge_regions::check,

@@ -285,6 +285,7 @@ impl From<&RegionView> for RegionStatus {
             approximate_keys: v.approximate_keys,
             affinity: v.affinity,
             placement: None,
+            hold: None,
             append_key: v.append_key.clone().unwrap_or_default(),
         }
     }

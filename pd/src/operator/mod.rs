@@ -174,6 +174,11 @@ impl Plan {
         })
     }
 
+    /// The regions that the plan changes.
+    pub fn regions(&self) -> impl Iterator<Item = RegionId> + use<> {
+        self.neighbour().into_iter().chain([self.region])
+    }
+
     /// Stores that get a replica.
     pub fn arrivals(&self) -> impl Iterator<Item = StoreId> {
         self.steps.iter().filter_map(|step| match step {

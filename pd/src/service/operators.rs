@@ -15,6 +15,7 @@ use proto::{
 use super::{RequestError, Service, State};
 use crate::{
     ClockReading, MetaError,
+    admin::CANCELLED_BY_HAND,
     ids::Sequence,
     keys,
     operator::{OperatorId, Plan},
@@ -44,8 +45,10 @@ pub(super) fn disabled_schedulers(durable: &BTreeMap<Bytes, Bytes>) -> Result<Ve
 }
 
 impl Service {
-    /// Advances the running operators and, once a second, plans new ones. Call it a few times a second.
+    /// Advances the running operations and operators and, once a second, plans new ones. Call it a few times a second.
     pub async fn plan(&self, now: ClockReading) -> Result<(), MetaError> {
+        self.advance_operations(now).await?;
+
         let plans = {
             let mut state = self.state.lock();
             let State { cluster, groups, operators, rules, planned_ms, at_rest, .. } = &mut *state;
@@ -108,6 +111,10 @@ impl Service {
 
         let id = {
             let mut state = self.state.lock();
+            if state.is_barred_by_hold(&plan) {
+                return Err(RequestError::Refused("the region was moved by hand meanwhile".to_owned()));
+            }
+
             let State { cluster, operators, .. } = &mut *state;
             cluster.size_borders.note_plan(&plan);
             operators.admit(now, plan.clone(), cluster).map_err(refused)?
@@ -154,7 +161,7 @@ impl Service {
         let id = OperatorId(request.id);
         let mut state = self.state.lock();
         // Cancelling is idempotent: an operator that has already ended is just reported.
-        state.operators.cancel(now, id, "a person cancelled it");
+        state.operators.cancel(now, id, CANCELLED_BY_HAND);
         let ended = state.operators.ended(id).map(|f| f.status(now));
         let operator = ended.ok_or_else(|| RequestError::Refused(format!("no operator {}", request.id)))?;
         Ok(CancelOperatorResponse { operator: Some(operator) })

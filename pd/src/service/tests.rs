@@ -1,5 +1,6 @@
 //! Tests the service on an in-memory stand-in for region 1, whose term a test can advance to depose the service.
 
+mod operations;
 mod succession;
 
 use std::{

@@ -14,30 +14,21 @@
 
 use std::{
     convert::Infallible,
-    path::Path,
     sync::{Arc, Weak},
     time::Duration,
 };
 
-use anyhow::{Context, ensure};
 use catalog::error::{SqlError, SqlState};
-use futures::future::BoxFuture;
 use gateway::Gateway;
 use kv::{
     Clock,
     supervisor::{Supervisor, contain_panic, restart_after_panics},
 };
-use platform::{
-    background, channels::Channels, clock::SystemClock, key_source::KeySource, relay::Routes,
-    stubs::admin_client::AdminClient, tls::Tls,
-};
-use proto::{
-    Timestamp,
-    wire::{BackupSchedule, ClusterStatusRequest},
-};
+use platform::{background, clock::SystemClock};
+use proto::Timestamp;
 use tokio::sync::watch;
 
-use super::{Nodes, Storage, location, log_writer::LogWriter, upkeep::Upkeep};
+use super::{LocalNode, Storage, log_writer::LogWriter, upkeep::Upkeep};
 use crate::cluster::{BackupTerm, ScheduleClaim};
 
 /// The name of the standing task.
@@ -53,47 +44,8 @@ const RESIGN_PAUSE: Duration = Duration::from_secs(3);
 pub struct Scheduler {
     /// The node's SQL layer. The scheduler ends when it is dropped.
     pub gateway: Weak<Gateway>,
-    /// The address of the node's gRPC port.
-    pub address: String,
-    /// The node's certificate, with which it calls the Backup service of all nodes.
-    pub tls: Option<Arc<Tls>>,
-    /// The node's routes to the other nodes.
-    pub routes: Arc<Routes>,
-    /// The node's `--backup-key-command`.
-    pub key_command: Option<String>,
-}
-
-/// Opens the location of a schedule on this node. With `create`, a missing directory is created.
-///
-/// A schedule names no command: whoever may set it could then run any program on all nodes.
-async fn open_location(schedule: &BackupSchedule, key_command: Option<&str>, create: bool) -> anyhow::Result<Storage> {
-    let key_source = if schedule.uses_key_command {
-        let command =
-            key_command.context("the schedule takes its key from --backup-key-command, which this node lacks")?;
-        Some(KeySource::Command(command.to_owned()))
-    } else if schedule.key_file.is_empty() {
-        None
-    } else {
-        Some(KeySource::File(Path::new(&schedule.key_file).into()))
-    };
-    Storage::open(&schedule.location, create, key_source).await
-}
-
-/// Checks that this node can write to the location of a new schedule, and reserves it for the cluster `cluster`. Fails
-/// if it holds files of another cluster or another key.
-pub fn prepare_location<'a>(
-    schedule: &'a BackupSchedule,
-    key_command: Option<&'a str>,
-    cluster: u64,
-) -> BoxFuture<'a, anyhow::Result<()>> {
-    Box::pin(async move {
-        // The location is stored in the cluster and shown in the console.
-        ensure!(
-            !location::has_secrets(&schedule.location),
-            "the URL of a schedule may have no password and no query: give the nodes their credentials in the environment"
-        );
-        open_location(schedule, key_command, true).await?.reserve_for(cluster).await
-    })
+    /// The node.
+    pub node: LocalNode,
 }
 
 impl Scheduler {
@@ -169,13 +121,13 @@ impl Scheduler {
     }
 
     fn format_error(&self, error: &anyhow::Error) -> String {
-        format!("node {}: {error:#}", self.address)
+        format!("node {}: {error:#}", self.node.address)
     }
 
     async fn run_backups_and_log(&self, gateway: &Gateway, term: &BackupTerm) -> anyhow::Result<Infallible> {
-        let channels = Channels::with_routes(self.tls.clone(), self.routes.clone());
-        let cluster = self.discover_nodes(&channels).await?.cluster_id;
-        let storage = open_location(term.schedule(), self.key_command.as_deref(), false).await?;
+        let channels = self.node.channels();
+        let cluster = self.node.discover_nodes(&channels).await?.cluster_id;
+        let storage = self.node.open_place(term.schedule(), false).await?;
         let storage = storage.for_schedule(cluster).await?;
 
         let since = match term.log_position().await? {
@@ -190,17 +142,11 @@ impl Scheduler {
         };
 
         let log = LogWriter::open(gateway, term, &storage, cluster, since).await?;
-        let upkeep = Upkeep { term, storage: &storage, address: &self.address };
+        let upkeep = Upkeep { term, storage: &storage, address: &self.node.address };
         tokio::select! {
             error = self.write_log(term, &storage, log) => Err(error),
-            never = upkeep.run(async || self.discover_nodes(&channels).await) => match never {},
+            never = upkeep.run(async || self.node.discover_nodes(&channels).await) => match never {},
         }
-    }
-
-    async fn discover_nodes(&self, channels: &Channels) -> anyhow::Result<Nodes> {
-        let mut admin = AdminClient::new(channels.to(&self.address.as_str().into())?);
-        let status = admin.cluster_status(ClusterStatusRequest {}).await.map_err(tools::remote::describe_status)?;
-        Nodes::new(channels, &self.address, status.get_ref())
     }
 
     /// Writes the change log until it has a gap, or the location fails. Errors of the cluster are retried here, so that

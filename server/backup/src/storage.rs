@@ -107,7 +107,7 @@ impl Storage {
 
     /// Reserves the location for the schedule of the cluster `cluster`. Fails if it has files of another cluster, or
     /// cannot be written.
-    pub(crate) async fn reserve_for(&self, cluster: u64) -> anyhow::Result<()> {
+    pub async fn reserve_for(&self, cluster: u64) -> anyhow::Result<()> {
         self.check_cluster(cluster).await?;
         if self.exists(RESERVATION).await? {
             return self.probe().await;

@@ -65,19 +65,29 @@ export function onSnapshot(signal, listener) {
   queueMicrotask(notify);
 }
 
-/** Sends a request that changes something, and shows its outcome. */
-export function act(path, body, success) {
-  return call(path, body).then(
-    () => toast(success),
+/** The requests that wait for their answers. */
+const pendingActions = new Set();
+
+/**
+ * Sends a request that changes something, unless the same one is under way, and shows its outcome: `success`, or
+ * `running` if the change goes on.
+ */
+export async function act(path, body, success, running = "The change goes on. Its outcome will be among the events.") {
+  const request = path + JSON.stringify(body);
+  if (pendingActions.has(request)) return;
+  pendingActions.add(request);
+  await call(path, body).then(
+    (answer) => (answer.running ? toast(running, "plain") : toast(success)),
     (error) => toast(error.message, "bad"),
   );
+  pendingActions.delete(request);
 }
 
 /** Asks the user before an action of `POST /api/action`. */
-export function confirmAction(title, explanation, body, success) {
+export function confirmAction(title, explanation, body, success, running) {
   const confirm = () => {
     question.close();
-    act("action", body, success);
+    act("action", body, success, running);
   };
   const question = dialog(title, h("p", explanation), h(".actions", button(title, confirm, "danger")));
 }

@@ -43,10 +43,11 @@ export function eventList(count) {
 function replicaTable(region, stores) {
   const { id, leader, voters, learners } = region;
   const free = stores.filter((store) => store.state === "up" && !isLost(store) && !voters.includes(store.id));
+  const held = "and stays there for an hour";
   const lead = (to) =>
-    act("action", { action: "transfer_leader", region: id, to }, `PD moves the leader of region ${id} to store ${to}.`);
+    act("action", { action: "transfer_leader", region: id, to }, `Region ${id} is led by store ${to}, ${held}.`);
   const move = (from, to) =>
-    act("action", { action: "move", region: id, from, to }, `PD moves region ${id} from store ${from} to store ${to}.`);
+    act("action", { action: "move", region: id, from, to }, `Region ${id} has moved to store ${to}, ${held}.`);
   const actions = (store) =>
     h(
       ".actions",
@@ -69,7 +70,7 @@ function replicaTable(region, stores) {
   );
 }
 
-function facts(region, { tables, start, end, violations }) {
+function facts(region, { tables, start, end, violations, pinned, held_ms }) {
   const names = region.label.startsWith("system and ") ? ["system tables", ...tables] : tables;
   const rows = {
     Tables: names.join(", ") || region.label,
@@ -79,6 +80,7 @@ function facts(region, { tables, start, end, violations }) {
     Load: `${format.count(region.reads)} reads/s, ${format.count(region.writes)} writes/s`,
     Placement: violations.join("; ") || "as the policy demands",
   };
+  if (held_ms !== null) rows["Held by hand"] = pinned ? "pinned" : `for another ${format.seconds(held_ms / 1000)}`;
   return h(
     "dl",
     Object.entries(rows).map(([name, value]) => [h("dt", name), h("dd", value)]),
@@ -119,8 +121,12 @@ export function regionsPage(signal, argument) {
       );
     const borders = await call(`region?id=${region.id}`).catch(() => null);
     if (!borders || region.id !== selected) return;
-    const split = () => act("action", { action: "split", region: region.id }, `PD splits region ${region.id}.`);
-    const tools = state.session.admin && button("Split in half", split);
+    const { id } = region;
+    const split = () => act("action", { action: "split", region: id, epoch: borders.epoch }, `Region ${id} is split.`);
+    const release = () => act("action", { action: "release", region: id }, `PD may move region ${id} again.`);
+    const tools =
+      state.session.admin &&
+      h(".actions", borders.held_ms !== null && button("Release", release), button("Split in half", split));
     fill(
       details,
       card(`Region ${region.id}`, tools, facts(region, borders), replicaTable(region, state.snapshot.stores)),

@@ -28,7 +28,13 @@ function actions(store) {
   const { id } = store;
   const explanation = `PD moves all leaders and replicas from store ${id} to other stores. The store stays a member of the cluster.`;
   const drain = () =>
-    confirmAction(`Drain store ${id}`, explanation, { action: "drain", store: id }, `PD drains store ${id}.`);
+    confirmAction(
+      `Drain store ${id}`,
+      explanation,
+      { action: "drain", store: id },
+      `Store ${id} is empty.`,
+      `PD drains store ${id}.`,
+    );
   const undrain = () => act("action", { action: "undrain", store: id }, `Store ${id} takes replicas again.`);
   const change = store.state === "draining" ? button("Stop draining", undrain) : button("Drain", drain);
   return h(".actions", state.session.admin && change, demoNode(store) && demoButton(demoNode(store), true));

@@ -116,6 +116,10 @@ pub struct RegionView {
     pub writes: u64,
     /// How the region differs from its placement policy.
     pub violations: Vec<String>,
+    /// The numbers of its membership and of its borders.
+    pub epoch: (u64, u64),
+    /// For how many more ms an administrator holds it. The largest number means that it is pinned.
+    pub held_ms: Option<u64>,
 }
 
 impl Serialize for RegionView {
@@ -215,6 +219,8 @@ impl Snapshot {
                 reads: load.reads_per_s,
                 writes: load.writes_per_s,
                 violations: status.placement.map(|placement| placement.violations).unwrap_or_default(),
+                epoch: region.epoch.map_or((0, 0), |epoch| (epoch.conf_ver, epoch.version)),
+                held_ms: status.hold.map(|hold| hold.remaining_ms),
             })
         };
         let regions: Vec<_> = regions.into_iter().filter_map(view).collect();

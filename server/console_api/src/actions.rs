@@ -1,19 +1,15 @@
-//! The console API's requests that make changes: cancelling a statement, and asking PD to drain a store, or to split or
-//! move a region.
+//! The console API's requests that make changes: cancelling a statement, and calling the admin API to drain a store, or
+//! to split or move a region.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
+use admin::AdminService;
 use axum::{body::Body, extract::State};
 use gateway::audit_log::AUDIT_LOG;
-use kv::PdError;
-use node::PdClient;
-use proto::wire::{
-    MoveLeaderRequest, MovePeerRequest, PlanRequest, SplitRegionRequest, StoreChange, StoreChangeRequest,
-    plan_request::Kind,
-};
+use platform::admin_api::{self as api, admin_server::Admin, duration_of_ms};
 use serde::Deserialize;
 use serde_json::json;
-use tokio::time::timeout;
+use tonic::{Code, Request, Status};
 
 use super::{
     login::{LoggedInUser, TRANSPORT},
@@ -23,52 +19,97 @@ use super::{
 };
 use crate::Console;
 
-/// How long a console action waits for PD to accept or refuse it. That is long enough for a PD election.
-const PD_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a change of a region is awaited, in ms. The browser then learns that it still runs.
+const WAIT_MS: u64 = 20_000;
 
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
 enum Action {
-    Cancel { pid: i32 },
-    Terminate { pid: i32 },
-    Drain { store: u64 },
-    Undrain { store: u64 },
-    Split { region: u64 },
-    Move { region: u64, from: u64, to: u64 },
-    TransferLeader { region: u64, to: u64 },
+    Cancel {
+        pid: i32,
+    },
+    Terminate {
+        pid: i32,
+    },
+    Drain {
+        store: u64,
+    },
+    Undrain {
+        store: u64,
+    },
+    /// `epoch` is the one that the page has shown, so that a second click does not split again.
+    Split {
+        region: u64,
+        epoch: Option<(u64, u64)>,
+    },
+    Release {
+        region: u64,
+    },
+    Move {
+        region: u64,
+        from: u64,
+        to: u64,
+    },
+    TransferLeader {
+        region: u64,
+        to: u64,
+    },
 }
 
-/// `POST /api/action`: signals a session, or asks PD to change a store or region. It responds as soon as PD has
-/// accepted the change; the outcome appears later in the event log.
+/// `POST /api/action`: signals a session, or changes a store or a region. `running` in the answer tells that the change
+/// has not ended yet.
 pub(super) async fn run(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
     let action: Action = read_json(body).await?;
     log_action(&viewer, action);
 
-    let pd = console.host.node.pd_client();
+    let mut operation = None;
     match action {
-        Action::Cancel { pid } => signal_backend(&console, &viewer, "pg_cancel_backend", pid).await,
-        Action::Terminate { pid } => signal_backend(&console, &viewer, "pg_terminate_backend", pid).await,
-        _ if !viewer.is_admin() => Err(ApiError::forbidden("only a superuser may change stores and regions")),
-        Action::Drain { store } => change_store(&pd, store, StoreChange::Drain).await,
-        Action::Undrain { store } => change_store(&pd, store, StoreChange::Up).await,
-        Action::Split { region } => {
-            request_region_change(&pd, Kind::Split(SplitRegionRequest { region_id: region, ..Default::default() }))
-                .await
-        }
-        Action::Move { region, from, to } => {
-            request_region_change(
-                &pd,
-                Kind::Move(MovePeerRequest { region_id: region, from_store: from, to_store: to }),
-            )
-            .await
-        }
-        Action::TransferLeader { region, to } => {
-            request_region_change(&pd, Kind::TransferLeader(MoveLeaderRequest { region_id: region, to_store: to }))
-                .await
-        }
-    }?;
+        Action::Cancel { pid } => signal_backend(&console, &viewer, "pg_cancel_backend", pid).await?,
+        Action::Terminate { pid } => signal_backend(&console, &viewer, "pg_terminate_backend", pid).await?,
+        _ if !viewer.is_admin() => return Err(ApiError::forbidden("only a superuser may change stores and regions")),
+        _ => operation = change_cluster(&console.host.admin, action).await.map_err(api_error)?,
+    }
+    json(&json!({ "running": operation.is_some_and(|operation| operation.state() == api::OperationState::Running) }))
+}
 
-    json(&json!({}))
+/// Returns the action's operation, if it has one.
+async fn change_cluster(admin: &AdminService, action: Action) -> Result<Option<api::Operation>, Status> {
+    let wait = duration_of_ms(WAIT_MS);
+    let operation = match action {
+        Action::Cancel { .. } | Action::Terminate { .. } => return Ok(None),
+        Action::Undrain { store } => {
+            return admin.undrain_store(Request::new(api::UndrainStoreRequest { store_id: store })).await.map(|_| None);
+        }
+        Action::Release { region } => {
+            let request = api::ReleaseRegionRequest { region_id: region, key: None };
+            return admin.release_region(Request::new(request)).await.map(|_| None);
+        }
+        Action::Drain { store } => {
+            let request = api::DrainStoreRequest { store_id: store, wait: duration_of_ms(0), ..Default::default() };
+            admin.drain_store(Request::new(request)).await
+        }
+        Action::Split { region, epoch } => {
+            let epoch = epoch.map(|(conf_version, version)| api::Epoch { conf_version, version });
+            let request = api::SplitRegionRequest { region_id: region, epoch, wait, ..Default::default() };
+            admin.split_region(Request::new(request)).await
+        }
+        Action::Move { region: region_id, from: from_store_id, to: to_store_id } => {
+            let request = api::MoveReplicaRequest { region_id, from_store_id, to_store_id, wait, ..Default::default() };
+            admin.move_replica(Request::new(request)).await
+        }
+        Action::TransferLeader { region: region_id, to: to_store_id } => {
+            let request = api::TransferLeaderRequest { region_id, to_store_id, wait, ..Default::default() };
+            admin.transfer_leader(Request::new(request)).await
+        }
+    };
+    Ok(Some(operation?.into_inner()))
+}
+
+fn api_error(status: Status) -> ApiError {
+    match status.code() {
+        Code::Unavailable => ApiError::unavailable(status.message()),
+        _ => ApiError::bad_request(status.message()),
+    }
 }
 
 /// Writes the audit line of an action, before it runs or is refused.
@@ -85,22 +126,5 @@ async fn signal_backend(console: &Console, viewer: &LoggedInUser, function: &str
     match queries::query_value(console, viewer, format!("SELECT {function}({pid})")).await?.as_str() {
         "t" => Ok(()),
         _ => Err(ApiError::bad_request(format!("there is no session with the process id {pid}"))),
-    }
-}
-
-async fn change_store(pd: &PdClient, store_id: u64, change: StoreChange) -> Result<(), ApiError> {
-    await_pd_call(pd.change_store(StoreChangeRequest { store_id, change: change.into() })).await
-}
-
-async fn request_region_change(pd: &PdClient, kind: Kind) -> Result<(), ApiError> {
-    await_pd_call(pd.plan(PlanRequest { kind: Some(kind), epoch: None })).await
-}
-
-async fn await_pd_call<T>(call: impl Future<Output = Result<T, PdError>>) -> Result<(), ApiError> {
-    match timeout(PD_TIMEOUT, call).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(error @ PdError::Refused(_))) => Err(ApiError::bad_request(error)),
-        Ok(Err(error)) => Err(ApiError::unavailable(error)),
-        Err(_) => Err(ApiError::unavailable("PD did not answer in time; the change may still happen")),
     }
 }

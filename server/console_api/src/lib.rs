@@ -4,7 +4,7 @@
 //! ```text
 //!   request ── guard ── login ─┬─ views, charts   what PD and the nodes report; needs pg_monitor
 //!                              ├─ queries         SQL views and plans, in a session of the role (sql)
-//!                              └─ actions         cancel by SQL; drain, split and move for superusers
+//!                              └─ actions         cancel by SQL; drain, split and move by the admin API, for superusers
 //!   snapshots, sampler         record the heat map, the events and the charts, also while no console is open
 //! ```
 //!
@@ -40,7 +40,6 @@ use sql_port::SqlListener;
 use tokio::sync::Semaphore;
 use web_console::{history::History, logins::Logins, wire::Sample};
 
-pub use self::table_names::table_name;
 use self::{guard::Site, login::Login, snapshots::ClusterSnapshotState, table_names::TableNameCache};
 
 /// The maximum number of SQL sessions that the console opens at once. They do not count towards `--max-connections`.
@@ -67,6 +66,8 @@ pub struct Host {
     pub node: Arc<Node>,
     /// The SQL port, whose sessions and login rules the console shares.
     pub sql_listener: Arc<SqlListener>,
+    /// Carries out the changes of stores and regions.
+    pub admin: admin::AdminService,
     /// Spawns the console's background tasks.
     pub tasks: Tasks,
     /// The address under which other nodes reach this one, as `HOST:PORT`.

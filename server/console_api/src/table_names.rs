@@ -5,7 +5,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use catalog::{CatalogSnapshot, Table, TableDescriptor, database::FIRST, error::SqlResult, store};
+use admin::table_name;
+use catalog::{Table, error::SqlResult, store};
 use gateway::Gateway;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -61,13 +62,4 @@ async fn read_names(gateway: &Gateway) -> SqlResult<Vec<(u64, String)>> {
         |database: u32, table: Table| names.push((table.storage_id, table_name(&cluster, database, &table)));
     store::visit_tables(&gateway.client().begin().await?, &mut collect).await?;
     Ok(names)
-}
-
-/// Returns a table's name for an administrator. It includes the name of any database but `postgres`.
-pub fn table_name(cluster: &CatalogSnapshot, database: u32, table: &TableDescriptor) -> String {
-    if database == FIRST {
-        return table.shown_name();
-    }
-    let database = cluster.database_by_id(database).map_or_else(|| database.to_string(), |found| found.name.clone());
-    format!("{database}.{}.{}", table.schema, table.name)
 }

@@ -75,6 +75,9 @@ pub(super) async fn get_region(State(console): State<Arc<Console>>, viewer: Logg
         "end": boundaries[1],
         "tables": Vec::from_iter(tables.within(&region.range).take(REGION_TABLES_MAX)),
         "violations": region.violations,
+        "epoch": region.epoch,
+        "pinned": region.held_ms == Some(u64::MAX),
+        "held_ms": region.held_ms,
     }))
 }
 

@@ -7,6 +7,7 @@
 //!                                    text                the text of a file that a person has saved
 //!                                    tcp, tls            a connection's state; certificates and their roles
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
+//!                                    admin_api           the same for the public admin API
 //!                                    socket, relay       a socket to a node: direct, or through a third node
 //!                                    resolver            the addresses of a name, with its last answer
 //!                                    peer_check          whether a socket has reached the store that was meant
@@ -20,6 +21,7 @@
 //! This crate does not depend on the SQL crates, so that editing them does not recompile it. It listens on no port; the
 //! crate `server` does that.
 
+pub mod admin_api;
 pub mod background;
 pub mod cgroup;
 pub mod channels;

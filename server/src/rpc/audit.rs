@@ -13,15 +13,18 @@ use platform::tls::certificate::CertificateRole;
 use super::incoming::{Caller, MissingAuditLine};
 
 /// The administrators' calls that only report, or that repeat while a logged call's work goes on.
-const UNLOGGED_CALLS: [&str; 17] = [
+const UNLOGGED_CALLS: [&str; 20] = [
     "ClusterStatus",
+    "GetCluster",
     "ListStores",
+    "GetStore",
     "ListRegions",
-    "FindRegion",
+    "GetRegion",
+    "ListOperations",
+    "GetOperation",
+    "WaitOperation",
     "ListOperators",
-    "FindTable",
-    "DescribeKeys",
-    "VerifyRegion",
+    "ListSchedulers",
     "CheckTables",
     "ListKeys",
     "GetBackupSchedule",
@@ -33,6 +36,9 @@ const UNLOGGED_CALLS: [&str; 17] = [
     "SetStandbyError",
 ];
 
+/// The calls of the admin API after which rows leave the cluster.
+const EXPORTS: [&str; 2] = ["CreateBackup", "SetBackupSchedule"];
+
 /// The calls of the public KV service that change nothing.
 const KV_READS: [&str; 3] = ["ListNamespaces", "Read", "List"];
 
@@ -40,10 +46,12 @@ const KV_READS: [&str; 3] = ["ListNamespaces", "Read", "List"];
 ///
 /// A call that reads or writes data is refused if its line cannot be stored. The others may be needed to make room.
 pub(super) fn log_call<B>(request: &mut Request<B>, gateway: Option<&Arc<Gateway>>) {
-    let call = request.uri().path().strip_prefix("/flaredb.v1.").and_then(|path| path.split_once('/'));
+    let path = request.uri().path();
+    let in_package = path.strip_prefix("/flaredb.v1.").or_else(|| path.strip_prefix("/flaredb.admin.v1."));
+    let call = in_package.and_then(|path| path.split_once('/'));
     let Some((service, method)) = call else { return };
     let (required_role, is_selected) = match service {
-        "Admin" | "Integrity" | "Encryption" | "Backup" => (CertificateRole::Admin, !UNLOGGED_CALLS.contains(&method)),
+        "Admin" | "Encryption" | "Backup" => (CertificateRole::Admin, !UNLOGGED_CALLS.contains(&method)),
         "PublicKv" => {
             let class = if KV_READS.contains(&method) { AuditClass::Read } else { AuditClass::Write };
             let catalog = gateway.map(|gateway| gateway.known_catalog());
@@ -65,7 +73,7 @@ pub(super) fn log_call<B>(request: &mut Request<B>, gateway: Option<&Arc<Gateway
     let client = caller.map(|caller| caller.address.to_string());
     let is_logged =
         is_stored(|| tracing::info!(target: AUDIT_LOG, event = "call", user, client, service, method, admitted));
-    if !is_logged && matches!(service, "PublicKv" | "Backup") {
+    if !is_logged && (matches!(service, "PublicKv" | "Backup") || EXPORTS.contains(&method)) {
         request.extensions_mut().insert(MissingAuditLine);
     }
 }

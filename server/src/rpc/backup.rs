@@ -3,7 +3,8 @@
 
 use std::sync::atomic::Ordering;
 
-use backup::{cluster::Promotion, format, prepare_location};
+use admin::retry_status;
+use backup::{cluster::Promotion, format};
 use bytes::Bytes;
 use gateway::placement::OnMisplaced;
 use kv::SortedRun;
@@ -19,7 +20,7 @@ use proto::{
 };
 use tonic::{Request, Response, Status, async_trait};
 
-use super::services::{RpcResult, Services, done_response, sql_status};
+use super::services::{RpcResult, Services, done_response};
 
 async fn pack_run(run: SortedRun) -> Result<Option<BackupFile>, Status> {
     on_thread(move || format::pack(&run)).await.map(Some).map_err(|error| Status::internal(error.to_string()))
@@ -32,25 +33,15 @@ async fn unpack_run(content: Bytes) -> Result<SortedRun, Status> {
 #[async_trait]
 impl Backup for Services {
     async fn set_backup_schedule(&self, request: Request<SetBackupScheduleRequest>) -> RpcResult<Done> {
-        let gateway = self.gateway()?;
-        let SetBackupScheduleRequest { schedule } = request.into_inner();
-        if let Some(schedule) = &schedule {
-            backup::cluster::check_backup_schedule(gateway, schedule).await.map_err(sql_status)?;
-            let status = self.node.pd_client().cluster_status().await;
-            let cluster = status.map_err(|error| Status::unavailable(error.to_string()))?.cluster_id;
-            let server = self.server.upgrade().ok_or_else(|| Status::unavailable("the node has stopped"))?;
-            let key_command = server.settings.security.backup_key_command.as_deref();
-            let prepared = prepare_location(schedule, key_command, cluster).await;
-            prepared.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
-        }
-        done_response(backup::cluster::set_backup_schedule(gateway, schedule).await)
+        self.admin.replace_schedule(request.into_inner().schedule, retry_status).await?;
+        Ok(Response::new(Done {}))
     }
     async fn get_backup_schedule(&self, _: Request<GetBackupScheduleRequest>) -> RpcResult<GetBackupScheduleResponse> {
-        let state = backup::cluster::backup_schedule(self.gateway()?).await.map_err(sql_status)?;
+        let state = backup::cluster::backup_schedule(self.gateway()?).await.map_err(retry_status)?;
         Ok(Response::new(GetBackupScheduleResponse { state }))
     }
     async fn begin_backup(&self, _: Request<BeginBackupRequest>) -> RpcResult<BeginBackupResponse> {
-        let contents = backup::cluster::begin_backup(self.gateway()?).await.map_err(sql_status)?;
+        let contents = backup::cluster::begin_backup(self.gateway()?).await.map_err(retry_status)?;
         tracing::info!(backup = contents.ts.0, "a backup begins");
         Ok(Response::new(BeginBackupResponse {
             snapshot: Some(BackupSnapshot { ts: contents.ts.0 }),
@@ -66,7 +57,7 @@ impl Backup for Services {
         let ExportRequest { ts, range } = request.into_inner();
         let range = range.ok_or_else(|| Status::invalid_argument("an export needs a range"))?;
         let (run, resume_key) =
-            backup::cluster::export(self.gateway()?, Timestamp(ts), range.into()).await.map_err(sql_status)?;
+            backup::cluster::export(self.gateway()?, Timestamp(ts), range.into()).await.map_err(retry_status)?;
         Ok(Response::new(ExportResponse { file: pack_run(run).await?, resume_key: resume_key.unwrap_or_default() }))
     }
     async fn activity(&self, _: Request<ActivityRequest>) -> RpcResult<ActivityResponse> {
@@ -79,7 +70,7 @@ impl Backup for Services {
         let catalog = if catalog.is_empty() { SortedRun::default() } else { unpack_run(catalog).await? };
         let on_misplaced = OnMisplaced::allowed_if(allows_misplaced);
         let begun = backup::cluster::begin_restore(self.gateway()?, Timestamp(ts), next_id, &catalog, on_misplaced);
-        let finished = !begun.await.map_err(sql_status)?;
+        let finished = !begun.await.map_err(retry_status)?;
         if !finished
             && !borders.is_empty()
             && let Err(error) = backup::cluster::split_for_restore(self.gateway()?, borders).await
@@ -96,18 +87,18 @@ impl Backup for Services {
         let RestoreRequest { ts, content, standby } = request.into_inner();
         let catalog = unpack_run(content).await?;
         let finished = backup::cluster::finish_restore(self.gateway()?, Timestamp(ts), &catalog, standby.as_ref());
-        finished.await.map_err(sql_status)?;
+        finished.await.map_err(retry_status)?;
         tracing::info!(backup = ts, "a restore has finished");
 
         // A standby keeps such branches, because the log may still bring their rows.
         let left_out_databases = match standby {
             Some(_) => Vec::new(),
-            None => self.sql_node()?.drop_branches_without_source().await.map_err(sql_status)?,
+            None => self.sql_node()?.drop_branches_without_source().await.map_err(retry_status)?,
         };
         Ok(Response::new(RestoreCatalogResponse { left_out_databases }))
     }
     async fn get_standby(&self, _: Request<GetStandbyRequest>) -> RpcResult<GetStandbyResponse> {
-        backup::cluster::standby_state(self.gateway()?).await.map(Response::new).map_err(sql_status)
+        backup::cluster::standby_state(self.gateway()?).await.map(Response::new).map_err(retry_status)
     }
     async fn apply_log(&self, request: Request<tonic::Streaming<ApplyLogRequest>>) -> RpcResult<Done> {
         done_response(super::apply_log::apply(self.gateway()?, request.into_inner()).await)
@@ -117,8 +108,8 @@ impl Backup for Services {
     }
     async fn promote(&self, request: Request<PromoteRequest>) -> RpcResult<PromoteResponse> {
         let promotion = backup::cluster::promote(self.gateway()?, request.into_inner().allows_loss);
-        let Promotion { state, lost_transactions } = promotion.await.map_err(sql_status)?;
-        let left_out_databases = self.sql_node()?.drop_branches_without_source().await.map_err(sql_status)?;
+        let Promotion { state, lost_transactions } = promotion.await.map_err(retry_status)?;
+        let left_out_databases = self.sql_node()?.drop_branches_without_source().await.map_err(retry_status)?;
         Ok(Response::new(PromoteResponse { state: Some(state), left_out_databases, lost_transactions }))
     }
 

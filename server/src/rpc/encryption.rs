@@ -1,7 +1,10 @@
-//! The Encryption gRPC service, behind `flaredb ctl encryption`.
+//! The public service `Encryption`, behind `flaredb ctl encryption`.
 
-use platform::{clock::on_thread, stubs::encryption_server::Encryption};
-use proto::wire::{DiskRoom, KeysRequest, KeysResponse};
+use platform::{
+    admin_api::{Keys, KeysRequest, encryption_server::Encryption},
+    clock::on_thread,
+};
+use proto::wire::DiskRoom;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::services::{RpcResult, Services};
@@ -9,7 +12,7 @@ use crate::storage::Storage;
 
 impl Services {
     /// Runs `change` on a thread of its own, and returns the keys as they are then.
-    async fn change_keys(&self, change: fn(&Storage) -> anyhow::Result<()>) -> RpcResult<KeysResponse> {
+    async fn change_keys(&self, change: fn(&Storage) -> anyhow::Result<()>) -> RpcResult<Keys> {
         let server = self.server.upgrade().ok_or_else(|| Status::unavailable("the node has stopped"))?;
         let keys = on_thread(move || change(&server.storage).and_then(|()| server.storage.list_keys())).await;
         keys.map(Response::new).map_err(|error| Status::failed_precondition(format!("{error:#}")))
@@ -26,17 +29,17 @@ impl Services {
 
 #[async_trait]
 impl Encryption for Services {
-    async fn list_keys(&self, _: Request<KeysRequest>) -> RpcResult<KeysResponse> {
+    async fn list_keys(&self, _: Request<KeysRequest>) -> RpcResult<Keys> {
         self.change_keys(|_| Ok(())).await
     }
-    async fn rotate_master_key(&self, _: Request<KeysRequest>) -> RpcResult<KeysResponse> {
+    async fn rotate_master_key(&self, _: Request<KeysRequest>) -> RpcResult<Keys> {
         self.change_keys(Storage::rotate_master_key).await
     }
-    async fn rotate_data_key(&self, _: Request<KeysRequest>) -> RpcResult<KeysResponse> {
+    async fn rotate_data_key(&self, _: Request<KeysRequest>) -> RpcResult<Keys> {
         self.check_disk_room()?;
         self.change_keys(Storage::rotate_data_key).await
     }
-    async fn retire_data_keys(&self, _: Request<KeysRequest>) -> RpcResult<KeysResponse> {
+    async fn retire_data_keys(&self, _: Request<KeysRequest>) -> RpcResult<Keys> {
         self.check_disk_room()?;
         self.change_keys(Storage::retire_data_keys).await
     }

@@ -24,7 +24,6 @@ mod client_calls;
 mod encryption;
 mod frames;
 mod incoming;
-mod key_text;
 pub(crate) mod known_addresses;
 mod kv_answers;
 mod kv_turns;

@@ -24,7 +24,7 @@ use proto::{
 use session::SqlNode;
 use tonic::{Status, Streaming};
 
-use super::{call_streams::ResponseStream, services::sql_status};
+use super::call_streams::ResponseStream;
 
 type ResponseSender = Sender<Result<RestoreDatabaseResponse, Status>>;
 
@@ -75,7 +75,7 @@ impl RecordSource for RemoteBackup {
 
 async fn restore(sql_node: Arc<SqlNode>, mut backup: RemoteBackup) -> Result<RestoreDatabaseResponse, Status> {
     let RequestStep::Names(Names { database, new_name, allows_misplaced }) =
-        backup.receive().await.map_err(sql_status)?
+        backup.receive().await.map_err(admin::retry_status)?
     else {
         return Err(Status::invalid_argument("the first message must name the database"));
     };
@@ -83,7 +83,7 @@ async fn restore(sql_node: Arc<SqlNode>, mut backup: RemoteBackup) -> Result<Res
     tracing::info!(database, new_name, "the restore of a database begins");
     let on_misplaced = OnMisplaced::allowed_if(allows_misplaced);
     let restored = sql_node.restore_database(Box::new(backup), database, new_name, on_misplaced);
-    let created_roles = restored.await.map_err(sql_status)?;
+    let created_roles = restored.await.map_err(admin::retry_status)?;
     Ok(RestoreDatabaseResponse { step: Some(Step::Outcome(Outcome { created_roles })) })
 }
 

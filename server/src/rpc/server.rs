@@ -5,16 +5,17 @@
 
 use std::{convert::Infallible, io, pin::pin, time::Duration};
 
+use admin::AdminService;
 use axum::http::{Request, Response};
 use futures::{FutureExt, Stream, StreamExt, TryFutureExt, future::try_join3};
 use platform::{
     DESCRIPTORS, MESSAGE_BYTES_MAX,
+    admin_api::{admin_server::AdminServer, encryption_server::EncryptionServer},
     channels::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
     port_secret::Callees,
     stubs::{
-        admin_server::AdminServer, backup_server::BackupServer, encryption_server::EncryptionServer,
-        founding_server::FoundingServer, integrity_server::IntegrityServer, kv_server::KvServer, pd_server::PdServer,
-        public_kv_server::PublicKvServer, raft_server::RaftServer,
+        admin_server::AdminServer as InternalAdminServer, backup_server::BackupServer, founding_server::FoundingServer,
+        kv_server::KvServer, pd_server::PdServer, public_kv_server::PublicKvServer, raft_server::RaftServer,
     },
     tls::certificate::CertificateRole,
 };
@@ -88,14 +89,23 @@ impl GuardedServices {
     }
 }
 
+/// Reflection lists only the services that stay compatible.
+fn reflection() -> tonic_reflection::server::Builder<'static> {
+    tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(DESCRIPTORS)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        .with_service_name(AdminServer::<AdminService>::NAME)
+        .with_service_name(EncryptionServer::<Services>::NAME)
+        .with_service_name(PublicKvServer::<Services>::NAME)
+        .with_service_name(tonic_health::pb::health_server::SERVICE_NAME)
+}
+
 async fn all_services(services: Services, engine: columnar::Engine) -> anyhow::Result<GuardedServices> {
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_serving::<KvServer<Services>>().await;
     health.set_serving::<PublicKvServer<Services>>().await;
-    let reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(DESCRIPTORS)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .build_v1()?;
+    health.set_serving::<AdminServer<AdminService>>().await;
+    health.set_serving::<EncryptionServer<Services>>().await;
 
     let kv = KvServer::new(services.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -109,7 +119,6 @@ async fn all_services(services: Services, engine: columnar::Engine) -> anyhow::R
         .max_decoding_message_size(PUBLIC_MESSAGE_BYTES)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let backup = BackupServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let integrity = IntegrityServer::new(services.clone());
     let encryption = EncryptionServer::new(services.clone());
     let samples = SamplesServer::new(services.clone());
     let query_tasks = QueryTasks {
@@ -117,7 +126,8 @@ async fn all_services(services: Services, engine: columnar::Engine) -> anyhow::R
         engine,
         sql_listener: services.sql_listener.clone(),
     };
-    let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let admin = AdminServer::new(services.admin.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let internal_admin = InternalAdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
 
     let mut all = GuardedServices::default();
     all.add(kv, CertificateRole::Node);
@@ -127,11 +137,13 @@ async fn all_services(services: Services, engine: columnar::Engine) -> anyhow::R
     all.add(samples, CertificateRole::Node);
     all.add(query_tasks, CertificateRole::Node);
     all.add(admin, CertificateRole::Admin);
-    all.add(integrity, CertificateRole::Admin);
+    all.add(internal_admin, CertificateRole::Admin);
     all.add(encryption, CertificateRole::Admin);
     all.add(backup, CertificateRole::Admin);
     all.add(public, CertificateRole::Client);
-    all.routes.add_service(health_service).add_service(reflection);
+    all.routes.add_service(health_service).add_service(reflection().build_v1()?);
+    // Python's client knows only this version.
+    all.routes.add_service(reflection().build_v1alpha()?);
     Ok(all)
 }
 

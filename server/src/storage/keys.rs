@@ -4,8 +4,8 @@
 //! that count stays true.
 
 use anyhow::{Context, ensure};
+use platform::admin_api::{DataKey, Keys, time_of_ms};
 use platform::data_dir::keys::KeyFile;
-use proto::wire::{DataKeyStatus, KeysResponse};
 
 use super::Storage;
 
@@ -15,19 +15,19 @@ const COMPACTIONS_PER_STEP: usize = 64;
 
 impl Storage {
     /// Returns the store's keys with the bytes under each; none if it is not encrypted.
-    pub fn list_keys(&self) -> anyhow::Result<KeysResponse> {
-        let Some(key_file) = self.data_dir.key_file() else { return Ok(KeysResponse::default()) };
+    pub fn list_keys(&self) -> anyhow::Result<Keys> {
+        let Some(key_file) = self.data_dir.key_file() else { return Ok(Keys::default()) };
         let files = self.engine.key_usage()?;
         let log = self.log.key_usage()?;
 
         let data_keys = key_file.data_keys();
-        let statuses = data_keys.list().map(|(id, created_unix_ms)| DataKeyStatus {
+        let statuses = data_keys.list().map(|(id, created_unix_ms)| DataKey {
             id: id.0,
-            created_unix_ms,
+            create_time: time_of_ms(created_unix_ms),
             file_bytes: files.bytes(id),
             log_bytes: log.bytes(id),
         });
-        Ok(KeysResponse { master_key: key_file.master_key().to_string(), data_keys: statuses.collect() })
+        Ok(Keys { master_key: key_file.master_key().to_string(), data_keys: statuses.collect() })
     }
 
     /// Seals the data keys with the master key that the node's key file or command has now.

@@ -8,15 +8,17 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 use kv::Clock;
-use platform::{MESSAGE_BYTES_MAX, clock::SystemClock, stubs::admin_client::AdminClient};
-use proto::{
-    keyspace::PREFIX_LEN,
-    wire::{
-        ClusterStatusRequest, DiagnoseRequest, KeyRange, OperatorStatus, OperatorsRequest, RegionStatus, StoreState,
+use platform::{
+    MESSAGE_BYTES_MAX,
+    admin_api::{
+        GetClusterRequest, ListOperatorsRequest, ListRegionsRequest, Operator, Region, Replica, StoreState,
+        admin_client::AdminClient, ms_of,
     },
+    clock::SystemClock,
+    stubs::admin_client::AdminClient as InternalClient,
 };
+use proto::{keyspace::PREFIX_LEN, wire::DiagnoseRequest};
 use serde_json::{Value, json};
-use tonic::transport::Channel;
 
 use crate::{
     ctl,
@@ -61,14 +63,11 @@ pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
     ensure!(!out.exists(), "{} exists already", out.display());
 
     let channels = remote.channels()?;
-    let connect = |address: &str| {
-        anyhow::Ok(
-            AdminClient::new(channels.open(address, Some(CALL_TIMEOUT))?).max_decoding_message_size(MESSAGE_BYTES_MAX),
-        )
-    };
+    let connect = |address: &str| channels.open(address, Some(CALL_TIMEOUT));
+    let mut client = AdminClient::new(connect(&remote.endpoint)?).max_decoding_message_size(MESSAGE_BYTES_MAX);
 
     let mut bundle = Bundle::default();
-    let nodes = match bundle.add_cluster(&mut connect(&remote.endpoint)?).await {
+    let nodes = match bundle.add_cluster(&mut client).await {
         Ok(nodes) => nodes,
         Err(error) => {
             bundle.errors.push(format!("cluster: {:#}", remote.explain(error).await));
@@ -77,7 +76,8 @@ pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
     };
 
     let diagnose = async |address: &str| {
-        anyhow::Ok(connect(address)?.diagnose(DiagnoseRequest {}).await.map_err(describe_status)?)
+        let mut client = InternalClient::new(connect(address)?).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        anyhow::Ok(client.diagnose(DiagnoseRequest {}).await.map_err(describe_status)?)
     };
     let answers = join_all(nodes.iter().map(|(_, address)| diagnose(address))).await;
     for ((name, address), answer) in nodes.iter().zip(answers) {
@@ -101,23 +101,23 @@ pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
 impl Bundle {
     /// Adds PD's lists of stores, regions and operators to the debug bundle. Returns the cluster's current stores, each
     /// as (name of its folder in the bundle, gRPC address).
-    async fn add_cluster(&mut self, client: &mut AdminClient<Channel>) -> anyhow::Result<Vec<(String, String)>> {
-        let status = client.cluster_status(ClusterStatusRequest {}).await.map_err(describe_status)?.into_inner();
-        let regions = ctl::region::scan(client, KeyRange::default()).await?;
-        let request = OperatorsRequest { finished: true, ..OperatorsRequest::default() };
-        let operators = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
+    async fn add_cluster(&mut self, client: &mut ctl::Client) -> anyhow::Result<Vec<(String, String)>> {
+        let status = ctl::message(client.get_cluster(GetClusterRequest {}).await)?;
+        let regions = ctl::region::scan(client, ListRegionsRequest::default()).await?;
+        let request = ListOperatorsRequest { include_ended: true, ..ListOperatorsRequest::default() };
+        let operators = ctl::message(client.list_operators(request).await)?.operators;
 
         let files = [
             ("status", ctl::cluster::last_status_table(&status).render_one(Output::Json)),
             ("stores", ctl::store::stores_table(&status.stores).render(Output::Json)),
-            ("regions", format!("{:#}\n", Value::from_iter(regions.iter().map(region)))),
+            ("regions", format!("{:#}\n", Value::from_iter(regions.iter().map(region_json)))),
             ("operators", format!("{:#}\n", Value::from_iter(operators.iter().map(operator_json)))),
         ];
         self.files.extend(files.map(|(name, text)| (format!("cluster/{name}.json"), text)));
 
-        let stores = status.stores.into_iter().filter_map(|status| status.store);
         // A store that was replaced has no address any more.
-        let members = stores.filter(|store| store.state() != StoreState::Removed && !store.address.is_empty());
+        let members =
+            status.stores.into_iter().filter(|store| store.state() != StoreState::Removed && !store.address.is_empty());
         Ok(members.map(|store| (format!("store-{}", store.id), store.address)).collect())
     }
 
@@ -135,40 +135,34 @@ impl Bundle {
 }
 
 /// A region as JSON. Its start key is cut after the ids of keyspace, table and index, because the rest is a row's key.
-pub fn region(status: &RegionStatus) -> Value {
-    let region = status.region.clone().unwrap_or_default();
-    let start = region.range.unwrap_or_default().start_key;
-    let epoch = region.epoch.unwrap_or_default();
-    let peer = |peer: &proto::wire::Peer| {
-        let progress = status.progress.iter().find(|progress| progress.peer_id == peer.id);
-        json!({"id": peer.id, "store": peer.store_id, "role": peer.role().as_str_name(), "matched": progress.map(|p| p.matched)})
-    };
-
+pub fn region_json(region: &Region) -> Value {
+    let replica = |replica: &Replica| json!({"id": replica.id, "store": replica.store_id, "role": replica.role().as_str_name(), "entries_behind": replica.entries_behind});
     json!({
         "id": region.id,
-        "start_prefix": hex::encode(&start[..start.len().min(PREFIX_LEN)]),
-        "epoch": format!("{}/{}", epoch.conf_ver, epoch.version),
-        "peers": Value::from_iter(region.peers.iter().map(peer)),
-        "leader_store": status.leader.map(|leader| leader.store_id),
-        "term": status.term,
-        "applied_index": status.applied_index,
-        "committed_index": status.committed_index,
-        "approximate_bytes": status.approximate_bytes,
-        "requests_per_s": status.load.map(|load| load.reads_per_s + load.writes_per_s),
-        "violations": status.placement.as_ref().map(|placement| &placement.violations),
+        "start_prefix": region.start_key.get(..2 * PREFIX_LEN).unwrap_or(&region.start_key),
+        "epoch": ctl::region::epoch_text(region.epoch),
+        "peers": Value::from_iter(region.replicas.iter().map(replica)),
+        "leader_store": region.leader_store_id,
+        "term": region.term,
+        "applied_index": region.applied_index,
+        "committed_index": region.committed_index,
+        "approximate_bytes": region.approximate_bytes,
+        "requests_per_s": ctl::region::requests_per_second(region.load),
+        "violations": region.violations,
+        "is_held": region.hold.is_some(),
     })
 }
 
 /// Converts a PD operator (a region change) to JSON, without its descriptions, which may contain split keys.
-fn operator_json(status: &OperatorStatus) -> Value {
+fn operator_json(operator: &Operator) -> Value {
     json!({
-        "id": status.id,
-        "region": status.region_id,
-        "rule": status.rule,
-        "state": status.state().as_str_name(),
-        "steps": status.steps.len(),
-        "steps_done": status.done,
-        "age_ms": status.age_ms,
-        "ran_ms": status.ran_ms,
+        "id": operator.id,
+        "region": operator.region_id,
+        "rule": operator.rule,
+        "state": operator.state().as_str_name(),
+        "steps": operator.steps.len(),
+        "steps_done": operator.finished_steps,
+        "age_ms": ms_of(operator.age),
+        "ran_ms": ms_of(operator.duration),
     })
 }

@@ -16,7 +16,7 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
 };
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// PostgreSQL's SSLRequest. A node's SQL, HTTP and gRPC ports each answer it differently, which identifies the port.
 const PROBE: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -31,13 +31,13 @@ const ENDPOINT_HINT: &str = "Name a node with --endpoint; `flaredb demo` is at -
 #[derive(Args, Debug)]
 pub struct EndpointOptions {
     /// The gRPC address of any node (the value of its --listen flag).
-    #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_LISTEN, global = true)]
+    #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_LISTEN, env = "FLAREDB_ENDPOINT", global = true)]
     pub endpoint: String,
     /// For a cluster with TLS: the directory with ca.crt and the command's own certificate.
-    #[arg(long, value_name = "DIR", global = true)]
+    #[arg(long, value_name = "DIR", env = "FLAREDB_CERTS_DIR", global = true)]
     certs_dir: Option<PathBuf>,
     /// Authenticates with client.NAME.crt [default: client.admin.crt, or node.crt if that is missing]
-    #[arg(long, value_name = "NAME", global = true)]
+    #[arg(long, value_name = "NAME", env = "FLAREDB_CERT_NAME", global = true)]
     cert_name: Option<String>,
 }
 
@@ -52,6 +52,9 @@ pub fn describe_status(status: Status) -> anyhow::Error {
         _ if is_secret_fault(&status) => anyhow::anyhow!("{}", reason(&status)),
         _ if was_never_sent(&status) => NoResponseError(format!("no node answers there ({})", reason(&status))).into(),
         Some(_) => NoResponseError(reason(&status)).into(),
+        None if status.code() == Code::Unimplemented && status.message().is_empty() => {
+            anyhow::anyhow!("this node runs another release, which lacks the call: use that release's `flaredb`")
+        }
         None => anyhow::anyhow!("{}", status.message()),
     }
 }

@@ -69,12 +69,9 @@ use catalog::{
 };
 use futures::{FutureExt, future::BoxFuture};
 use kv::resource_group::{SessionAccount, Share};
-use proto::{
-    KeyRange, keyspace,
-    wire::{
-        CallBackRequest, GatewayRequest, GatewayResponse, GroupUsage, JobStatus, SignalRequest, TableUse,
-        gateway_request::Body,
-    },
+use proto::wire::{
+    CallBackRequest, GatewayRequest, GatewayResponse, GroupUsage, JobStatus, SignalRequest, TableUse,
+    gateway_request::Body,
 };
 use table::{
     counters::{Counter, Counters, NodeCounters},
@@ -471,21 +468,6 @@ impl Gateway {
         let catalog = self.known_catalog();
         let role = login::admit(catalog.roles(), user).ok()?;
         Some(catalog.roles().namespace_privileges(role.oid, namespace))
-    }
-
-    /// Returns the key range of the table `name` or `schema.name`, written as in SQL, in the database `postgres`. Fails
-    /// with 42P01 if the table is unknown, and with 57P03 if the gateway has not started.
-    pub async fn table_range(&self, name: &str) -> SqlResult<KeyRange> {
-        let catalog = self.catalog.get().ok_or_else(|| SqlError::unavailable("the catalog is not loaded yet"))?;
-        let parts = catalog::oids::split_name(name.trim());
-        let (schema, table) = match &parts[..] {
-            [table] => (None, table.as_str()),
-            [schema, table] => (Some(schema.as_str()), table.as_str()),
-            _ => return Err(SqlError::new(SqlState::SYNTAX_ERROR, format!("{name} is neither NAME nor SCHEMA.NAME"))),
-        };
-        let snapshot = catalog.load(catalog::database::FIRST).await?;
-        let table = snapshot.resolve(schema, table)?;
-        Ok(keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id))
     }
 
     /// Returns the table locks that this gateway's sessions hold or wait for.

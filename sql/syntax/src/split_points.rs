@@ -15,7 +15,7 @@ use analyzer::ddl::{CreateTable, Ddl, Utility};
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::token;
 use sqlparser::{
-    ast::{Expr, ObjectName},
+    ast::{Expr, ObjectName, Value},
     dialect::{Dialect, PostgreSqlDialect, Precedence},
     keywords::Keyword,
     parser::{Parser, ParserError},
@@ -72,6 +72,14 @@ pub enum SplitPoints {
         /// The range of values to divide; by default the type's whole range.
         between: Option<Box<(Expr, Expr)>>,
     },
+}
+
+impl SplitPoints {
+    /// Returns the single point whose values are these string literals.
+    pub fn at_texts(values: &[String]) -> Self {
+        let literal = |value: &String| Expr::value(Value::SingleQuotedString(value.clone()));
+        SplitPoints::Values(vec![values.iter().map(literal).collect()])
+    }
 }
 
 /// Parses a statement with a SPLIT clause; `None` if it has none. `database` is the session's database. Fails with

@@ -1,5 +1,6 @@
 //! One binary for all integration tests: linking is the slow part.
 
+mod admin_contract;
 mod background_code;
 mod backups;
 mod bulk;

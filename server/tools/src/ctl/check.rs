@@ -2,13 +2,13 @@
 
 use anyhow::bail;
 use clap::Args;
-use platform::{MESSAGE_BYTES_MAX, stubs::integrity_client::IntegrityClient};
-use proto::wire::{CheckTablesRequest, TableFault};
+use platform::admin_api::{CheckTablesRequest, TableFault};
 use serde_json::json;
 
+use super::{connect, message};
 use crate::{
     output::{Output, Table},
-    remote::{EndpointOptions, describe_status},
+    remote::EndpointOptions,
 };
 
 #[derive(Args, Debug)]
@@ -24,14 +24,12 @@ pub(super) struct CheckOptions {
 /// Runs `ctl check`. Prints a row for each inconsistency that the integrity check finds, and fails if there is any.
 pub(super) async fn run(remote: &EndpointOptions, options: &CheckOptions, output: Output) -> anyhow::Result<String> {
     // The call has no time limit, because it reads whole tables.
-    let channel = remote.channels()?.open(&remote.endpoint, None)?;
-    let mut client = IntegrityClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let mut client = connect(remote, None)?;
 
     let database = options.database.clone().unwrap_or_default();
     let table = options.table.clone().unwrap_or_default();
     let progress = crate::progress::spinner("checking tables");
-    let response =
-        client.check_tables(CheckTablesRequest { database, table }).await.map_err(describe_status)?.into_inner();
+    let response = message(client.check_tables(CheckTablesRequest { database, table }).await)?;
     drop(progress);
 
     let mut rows = Table::new(&["database", "table", "kind", "object", "detail"]);
@@ -39,7 +37,7 @@ pub(super) async fn run(remote: &EndpointOptions, options: &CheckOptions, output
         rows.row([database, table, kind, object, detail].map(|text| json!(text)).to_vec());
     }
 
-    let summary = format!("tables checked: {}, faults: {}", response.tables, response.faults.len());
+    let summary = format!("tables checked: {}, faults: {}", response.table_count, response.faults.len());
     if !response.faults.is_empty() {
         print!("{}", rows.render(output));
         bail!(summary);

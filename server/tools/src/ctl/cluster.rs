@@ -1,27 +1,23 @@
 //! The subcommands `ctl cluster` and `ctl pd`.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use kv::Clock;
 use platform::{
+    admin_api::{Cluster, ConfirmTimeRequest, GetClusterRequest, PurgeRequest, Store, StoreState, ms_of},
     channels::{is_secret_fault, is_tls_fault},
     clock::SystemClock,
 };
-use proto::{
-    Timestamp,
-    clock_history::ClockHistory,
-    store::EncryptionCounts,
-    wire::{
-        ClusterStatusRequest, ClusterStatusResponse, ConfirmTimeRequest, FinalizeUpgradeRequest, PurgeRequest,
-        StoreState, StoreStatus,
-    },
-};
+use proto::Timestamp;
 use raftstore::MonotonicClock;
 use serde_json::json;
 
-use super::{Client, EndpointOptions, LOOK_AGAIN_AFTER, describe_status, leader_value, parse_timeout};
+use super::{
+    Client, EndpointOptions, LOOK_AGAIN_AFTER, WaitOptions, describe_status, message, operation::Change, parse_timeout,
+    utc_text,
+};
 use crate::output::{Output, Table};
 
 /// The silence after which a store counts as absent. Stores send a heartbeat each second.
@@ -85,7 +81,7 @@ pub(super) async fn run(
 async fn confirm_time(client: &mut Client, output: Output) -> anyhow::Result<String> {
     let response = client.confirm_time(ConfirmTimeRequest {}).await.map_err(describe_status)?.into_inner();
     let mut table = Table::new(&["time", "confirmed_jump_ms"]);
-    table.row(vec![json!(utc_text(response.unix_ms)), json!(response.jump_ms)]);
+    table.row(vec![json!(utc_text(response.time)), json!(ms_of(response.jump))]);
     Ok(table.render_one(output))
 }
 
@@ -96,10 +92,10 @@ async fn purge(client: &mut Client, timeout: Duration, output: Output) -> anyhow
     loop {
         let waits_for = match client.purge(PurgeRequest { until: first.until }).await.map(tonic::Response::into_inner) {
             Ok(response) if response.remaining == 0 => break,
-            Ok(response) if response.services.is_empty() => {
+            Ok(response) if response.holders.is_empty() => {
                 format!("{} objects are left; an older transaction or a backup may need them", response.remaining)
             }
-            Ok(response) => format!("{} objects are kept for {}", response.remaining, response.services.join(", ")),
+            Ok(response) => format!("{} objects are kept for {}", response.remaining, response.holders.join(", ")),
             Err(status) => format!("{:#}", describe_status(status)),
         };
         if SystemClock.now().since(started) >= timeout {
@@ -114,33 +110,12 @@ async fn purge(client: &mut Client, timeout: Duration, output: Output) -> anyhow
     Ok(table.render_one(output))
 }
 
-fn utc_text(unix_ms: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms)).to_string()
-}
-
 async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output) -> anyhow::Result<String> {
-    let started = SystemClock.now();
-    let target = client.finalize_upgrade(FinalizeUpgradeRequest {}).await.map_err(describe_status)?.into_inner().target;
-    let progress = crate::progress::spinner(&format!("activating cluster version {target}"));
-    loop {
-        let waits_for = match fetch_status(client).await {
-            Ok(status) if status.version.unwrap_or_default().active >= target => break,
-            Ok(status) => {
-                let stores = status.stores.into_iter().filter_map(|status| status.store);
-                let behind =
-                    stores.filter(|store| store.state() != StoreState::Removed && store.synced_version < target);
-                format!("stores {:?} have not synced it", Vec::from_iter(behind.map(|store| store.id)))
-            }
-            Err(error) => format!("{error:#}"),
-        };
-        if SystemClock.now().since(started) >= timeout {
-            bail!("cluster version {target} is not active after {} s: {waits_for}", timeout.as_secs_f64());
-        }
-        progress.set_message(waits_for);
-        SystemClock.sleep(LOOK_AGAIN_AFTER).await;
-    }
+    let patience = WaitOptions { no_wait: false, timeout };
+    Change::FinalizeUpgrade.make(client, patience, "the new cluster version is not active").await?;
+
     let mut table = Table::new(&["cluster_version"]);
-    table.row(vec![json!(target)]);
+    table.row(vec![json!(fetch_status(client).await?.version)]);
     Ok(table.render_one(output))
 }
 
@@ -150,8 +125,8 @@ pub(super) async fn run_pd(client: &mut Client, verb: &PdCommand, output: Output
     }
 }
 
-async fn fetch_status(client: &mut Client) -> anyhow::Result<ClusterStatusResponse> {
-    Ok(client.cluster_status(ClusterStatusRequest {}).await.map_err(describe_status)?.into_inner())
+async fn fetch_status(client: &mut Client) -> anyhow::Result<Cluster> {
+    message(client.get_cluster(GetClusterRequest {}).await)
 }
 
 async fn show_status(client: &mut Client, output: Output) -> anyhow::Result<String> {
@@ -169,12 +144,11 @@ async fn show_status(client: &mut Client, output: Output) -> anyhow::Result<Stri
 }
 
 /// Returns the status as one response shows it, without waiting for the next heartbeats.
-pub(crate) fn last_status_table(status: &ClusterStatusResponse) -> Table {
+pub(crate) fn last_status_table(status: &Cluster) -> Table {
     status_table(status, &absent_stores(status, HEARTBEAT_PATIENCE))
 }
 
-fn status_table(status: &ClusterStatusResponse, absent_stores: &[u64]) -> Table {
-    let history = ClockHistory::from(status.clock_history.clone().unwrap_or_default());
+fn status_table(status: &Cluster, absent_stores: &[u64]) -> Table {
     let mut table = Table::new(&[
         "cluster_id",
         "ready",
@@ -194,22 +168,22 @@ fn status_table(status: &ClusterStatusResponse, absent_stores: &[u64]) -> Table 
         "encryption",
     ]);
     table.row(vec![
-        json!(format!("{:016x}", status.cluster_id)),
+        json!(status.id),
         json!(status.ready && absent_stores.is_empty()),
         json!(status.serves_sql),
         json!(status.stores.len()),
         json!(absent_stores),
-        json!(status.regions),
+        json!(status.region_count),
         json!(status.regions_without_leader),
         json!(status.replicas_to_rebuild),
-        leader_value(status.pd_leader.as_ref()),
+        json!(status.pd.map(|pd| pd.store_id)),
         json!(status.pd_term),
         json!(status.last_timestamp),
-        json!(utc_text(history.unix_ms(Timestamp(status.last_timestamp)))),
-        json!(history.unconfirmed_jump_ms()),
-        json!(status.safe_point.map_or(0, |safe_point| safe_point.refuse_below)),
-        json!(status.version.unwrap_or_default().active),
-        json!(EncryptionCounts::of(status.stores.iter().filter_map(|status| status.store.as_ref())).name()),
+        json!(utc_text(status.time)),
+        json!(ms_of(status.unconfirmed_jump)),
+        json!(status.gc_safe_point),
+        json!(status.version),
+        json!(status.encryption),
     ]);
     table
 }
@@ -218,14 +192,14 @@ fn status_table(status: &ClusterStatusResponse, absent_stores: &[u64]) -> Table 
 ///
 /// PD cannot tell a store that has just lost its disk from one whose next heartbeat is not yet due. So only a heartbeat
 /// that is younger than the command shows that the store is there.
-fn absent_stores(cluster: &ClusterStatusResponse, duration: Duration) -> Vec<u64> {
+fn absent_stores(cluster: &Cluster, duration: Duration) -> Vec<u64> {
     // A lone store is the one that has answered.
     if cluster.stores.len() == 1 {
         return Vec::new();
     }
 
-    let is_absent = |status: &&StoreStatus| status.regions > 0 && Duration::from_millis(status.silent_ms) >= duration;
-    let stores = cluster.stores.iter().filter(is_absent).filter_map(|status| status.store.as_ref());
+    let is_absent = |store: &&Store| store.replica_count > 0 && Duration::from_millis(ms_of(store.silence)) >= duration;
+    let stores = cluster.stores.iter().filter(is_absent);
     stores.filter(|store| store.state() != StoreState::Removed).map(|store| store.id).collect()
 }
 
@@ -242,12 +216,12 @@ async fn wait_ready(
     let mut reason;
     loop {
         let waited = SystemClock.now().since(started);
-        reason = match client.cluster_status(ClusterStatusRequest {}).await.map(tonic::Response::into_inner) {
+        reason = match client.get_cluster(GetClusterRequest {}).await.map(tonic::Response::into_inner) {
             Ok(cluster) if cluster.ready && cluster.serves_sql => {
                 let absent = absent_stores(&cluster, waited.min(HEARTBEAT_PATIENCE));
                 if absent.is_empty() || allows_absent {
                     let mut table = Table::new(&["ready", "regions", "stores"]);
-                    table.row(vec![json!(true), json!(cluster.regions), json!(cluster.stores.len())]);
+                    table.row(vec![json!(true), json!(cluster.region_count), json!(cluster.stores.len())]);
                     return Ok(table.render_one(output));
                 }
 
@@ -265,12 +239,15 @@ async fn wait_ready(
             Ok(cluster) if cluster.replicas_to_rebuild > 0 => format!(
                 "{} replicas of the replaced stores {:?} are not rebuilt yet, and {} regions have no leader; see \
                  `flaredb ctl operator list` and `flaredb ctl region list`",
-                cluster.replicas_to_rebuild, cluster.replaced_stores, cluster.regions_without_leader
+                cluster.replicas_to_rebuild, cluster.replaced_store_ids, cluster.regions_without_leader
             ),
             Ok(cluster) if cluster.regions_without_leader == 0 => "PD waits for the reports of stores".to_owned(),
-            Ok(cluster) => format!("{} of {} regions have no leader", cluster.regions_without_leader, cluster.regions),
+            Ok(cluster) => {
+                format!("{} of {} regions have no leader", cluster.regions_without_leader, cluster.region_count)
+            }
             Err(status)
                 if status.code() == tonic::Code::PermissionDenied
+                    || (status.code() == tonic::Code::Unimplemented && status.message().is_empty())
                     || is_tls_fault(&status)
                     || is_secret_fault(&status) =>
             {
@@ -292,8 +269,8 @@ async fn wait_ready(
 
 async fn show_pd_leader(client: &mut Client, output: Output) -> anyhow::Result<String> {
     let s = fetch_status(client).await?;
-    let peer = s.pd_leader.context("no PD leader is known")?;
-    let of_leader = s.stores.iter().filter_map(|s| s.store.as_ref()).find(|store| store.id == peer.store_id);
+    let peer = s.pd.context("no PD leader is known")?;
+    let of_leader = s.stores.iter().find(|store| store.id == peer.store_id);
     let mut table = Table::new(&["store", "peer", "term", "address"]);
     table.row(vec![
         json!(peer.store_id),

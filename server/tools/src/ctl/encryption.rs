@@ -1,17 +1,20 @@
 //! The subcommand `ctl encryption`. Each store has keys of its own, so the stores are called one after the other.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use kv::Clock;
-use platform::{channels::Channels, clock::SystemClock, stubs::encryption_client::EncryptionClient};
-use proto::wire::{GetStoresRequest, KeysRequest, KeysResponse, Store, StoreState};
+use platform::{
+    admin_api::{Keys, KeysRequest, ListStoresRequest, Store, StoreState, encryption_client::EncryptionClient},
+    channels::Channels,
+    clock::SystemClock,
+};
 use raftstore::MonotonicClock;
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 
-use super::{Client, describe_status, parse_timeout};
+use super::{Client, describe_status, message, parse_timeout, utc_text};
 use crate::{
     output::{Output, Table, human_bytes},
     remote::EndpointOptions,
@@ -54,10 +57,10 @@ pub(super) async fn run(
     options: &EncryptionOptions,
     output: Output,
 ) -> anyhow::Result<String> {
-    let statuses = client.list_stores(GetStoresRequest {}).await.map_err(describe_status)?.into_inner().stores;
+    let listed = message(client.list_stores(ListStoresRequest {}).await)?.stores;
     let is_chosen =
         |store: &Store| store.state() != StoreState::Removed && options.store.is_none_or(|id| id == store.id);
-    let stores = Vec::from_iter(statuses.into_iter().filter_map(|status| status.store).filter(is_chosen));
+    let stores = Vec::from_iter(listed.into_iter().filter(is_chosen));
     ensure!(!stores.is_empty(), "there is no such store");
 
     // A store that fails does not keep the others from their turn.
@@ -78,7 +81,7 @@ pub(super) async fn run(
     Ok(table.render(output))
 }
 
-async fn call_store(channels: &Channels, store: &Store, verb: &EncryptionCommand) -> anyhow::Result<KeysResponse> {
+async fn call_store(channels: &Channels, store: &Store, verb: &EncryptionCommand) -> anyhow::Result<Keys> {
     let connect = |timeout| channels.open(&store.address, timeout).map(EncryptionClient::new).context("no address");
     let mut client = connect(Some(CALL_TIMEOUT))?;
     let response = match verb {
@@ -98,7 +101,7 @@ async fn retire_data_keys(
     mut client: EncryptionClient<Channel>,
     store: u64,
     timeout: Duration,
-) -> anyhow::Result<KeysResponse> {
+) -> anyhow::Result<Keys> {
     let started = SystemClock.now();
     let progress = crate::progress::spinner(&format!("retiring the data keys of store {store}"));
     let mut last_old_bytes = u64::MAX;
@@ -121,7 +124,7 @@ async fn retire_data_keys(
     }
 }
 
-fn add_rows(table: &mut Table, store: u64, keys: &KeysResponse) {
+fn add_rows(table: &mut Table, store: u64, keys: &Keys) {
     let Some(current) = keys.data_keys.last() else {
         let mut row = vec![json!(store), Value::Null, Value::Null, json!("not encrypted")];
         row.extend([Value::Null, Value::Null, Value::Null]);
@@ -129,13 +132,12 @@ fn add_rows(table: &mut Table, store: u64, keys: &KeysResponse) {
     };
 
     for key in &keys.data_keys {
-        let created_at = UNIX_EPOCH + Duration::from_millis(key.created_unix_ms);
         table.row(vec![
             json!(store),
             json!(keys.master_key),
             json!(key.id),
             json!(if key.id == current.id { "current" } else { "old" }),
-            json!(humantime::format_rfc3339_seconds(created_at).to_string()),
+            json!(utc_text(key.create_time)),
             json!(key.file_bytes),
             json!(key.log_bytes),
         ]);

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use proto::wire::{ResetLoginRulesRequest, SetPasswordRequest};
+use platform::admin_api::{ResetLoginRulesRequest, SetPasswordRequest};
 use serde_json::json;
 
 use super::{Client, describe_status};

@@ -1,4 +1,4 @@
-//! `flaredb ctl`: inspects and changes the cluster through any node, which forwards changes to PD.
+//! `flaredb ctl`: inspects and changes the cluster through the public admin API of any node.
 //!
 //! A subcommand that changes the cluster waits for the outcome (`--no-wait` prints the planned operators instead), and
 //! can be repeated.
@@ -7,6 +7,7 @@ mod check;
 pub(crate) mod cluster;
 mod encryption;
 mod login;
+mod operation;
 mod operator;
 pub(crate) mod region;
 pub(crate) mod store;
@@ -17,10 +18,10 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use kv::Clock;
-use platform::{MESSAGE_BYTES_MAX, clock::SystemClock, stubs::admin_client::AdminClient};
-use proto::wire::{OperatorState, OperatorStatus, OperatorsRequest, Peer};
-use raftstore::MonotonicClock;
+use platform::{
+    MESSAGE_BYTES_MAX,
+    admin_api::{ProtoTime, admin_client::AdminClient},
+};
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 
@@ -35,9 +36,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The polling interval while waiting for a change to complete.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// The initial interval for polling whether a region change has finished: about the duration of a split or a leader
-/// transfer. The interval doubles with each poll, up to `LOOK_AGAIN_AFTER`.
-const LOOK_FIRST_AFTER: Duration = Duration::from_millis(10);
 
 /// Flags and subcommands of `flaredb ctl`.
 #[derive(Args, Debug)]
@@ -62,6 +60,9 @@ enum CtlCommand {
     /// Inspects, drains and removes stores.
     #[command(subcommand)]
     Store(store::StoreCommand),
+    /// Lists, awaits and cancels operations, the long changes that administrators have asked for.
+    #[command(subcommand)]
+    Operation(operation::OperationCommand),
     /// Lists and cancels operators, the changes that PD is making to regions.
     #[command(subcommand)]
     Operator(operator::OperatorCommand),
@@ -99,20 +100,19 @@ fn parse_timeout(text: &str) -> anyhow::Result<Duration> {
     parse_duration(text, Some("s"), Duration::ZERO..=DURATION_MAX)
 }
 
-type Client = AdminClient<Channel>;
+pub(crate) type Client = AdminClient<Channel>;
 
 /// Runs a `ctl` subcommand and returns the text to print.
 pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
     let remote = &options.remote;
-    let channel = remote.channels()?.open(&remote.endpoint, Some(CALL_TIMEOUT));
-    let channel = channel.with_context(|| format!("--endpoint {:?} is not HOST:PORT", remote.endpoint))?;
-    let mut client = AdminClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let mut client = connect(remote, Some(CALL_TIMEOUT))?;
 
     let output = options.output;
     let result = match &options.verb {
         CtlCommand::Cluster(verb) => cluster::run(&mut client, remote, verb, output).await,
-        CtlCommand::Region(verb) => region::run(&mut client, verb, output).await,
+        CtlCommand::Region(verb) => region::run(&mut client, remote, verb, output).await,
         CtlCommand::Store(verb) => store::run(&mut client, verb, output).await,
+        CtlCommand::Operation(verb) => operation::run(&mut client, verb, output).await,
         CtlCommand::Operator(verb) => operator::run(&mut client, verb, output).await,
         CtlCommand::Scheduler(verb) => operator::run_scheduler(&mut client, verb, output).await,
         CtlCommand::Pd(verb) => cluster::run_pd(&mut client, verb, output).await,
@@ -129,66 +129,28 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
     }
 }
 
-/// Waits until these operators (PD's region changes) have finished, and fails if one did not succeed. Returns `None` if
-/// the PD leader has changed, because the new leader does not know them.
-async fn wait_for_operators(
-    client: &mut Client,
-    ids: &[u64],
-    patience: WaitOptions,
-) -> anyhow::Result<Option<Vec<OperatorStatus>>> {
-    let started = SystemClock.now();
-    let mut done = Vec::new();
-    for &id in ids {
-        match wait_for_operator(client, id, started, patience).await? {
-            Some(status) => done.push(status),
-            None => return Ok(None),
-        }
-    }
-    Ok(Some(done))
+/// Returns a client whose calls fail after `timeout`.
+fn connect(remote: &EndpointOptions, timeout: Option<Duration>) -> anyhow::Result<Client> {
+    let channel = remote.channels()?.open(&remote.endpoint, timeout);
+    let channel = channel.with_context(|| format!("--endpoint {:?} is not HOST:PORT", remote.endpoint))?;
+    Ok(AdminClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
 }
 
-async fn wait_for_operator(
-    client: &mut Client,
-    id: u64,
-    started: raftstore::Instant,
-    patience: WaitOptions,
-) -> anyhow::Result<Option<OperatorStatus>> {
-    let mut backoff = kv::Backoff::new(LOOK_FIRST_AFTER, LOOK_AGAIN_AFTER);
-    let progress = crate::progress::spinner(&format!("operator {id}"));
-    loop {
-        let request = OperatorsRequest { id, finished: true, region_id: 0 };
-        // A call can fail while PD's leadership moves; the next call reaches the new leader.
-        let operator = client.list_operators(request).await.map(|r| r.into_inner().operators.into_iter().next());
-        let state = |s: &OperatorStatus| OperatorState::try_from(s.state).unwrap_or(OperatorState::Running);
-        let status_text = match operator {
-            Ok(Some(status)) if state(&status) == OperatorState::Done => return Ok(Some(status)),
-            Ok(Some(status)) if state(&status) != OperatorState::Running => {
-                let ended = state(&status).as_str_name().trim_start_matches("OPERATOR_STATE_").to_lowercase();
-                anyhow::bail!("operator {id} on region {} {ended}: {}", status.region_id, status.outcome)
-            }
-            Ok(Some(status)) => {
-                let next = status.steps.get(status.done as usize).cloned().unwrap_or_default();
-                let reason = if status.outcome.is_empty() { String::new() } else { format!(" ({})", status.outcome) };
-                format!("it is at: {next}{reason}")
-            }
-            // PD does not know this scheduling operator. Operators exist only in the memory of the PD leader that
-            // created them.
-            Ok(None) => return Ok(None),
-            Err(status) => describe_status(status).to_string(),
-        };
-
-        if SystemClock.now().since(started) >= patience.timeout {
-            anyhow::bail!("operator {id} still runs after {} s: {status_text}", patience.timeout.as_secs_f64());
-        }
-
-        progress.set_message(status_text);
-        SystemClock.sleep(backoff.next_pause()).await;
-    }
+/// Returns the message of an answer.
+pub(crate) fn message<T>(answer: Result<tonic::Response<T>, tonic::Status>) -> anyhow::Result<T> {
+    answer.map(tonic::Response::into_inner).map_err(describe_status)
 }
 
-fn leader_value(peer: Option<&Peer>) -> Value {
-    peer.filter(|p| p.store_id != 0).map_or(Value::Null, |p| json!(p.store_id))
+/// Returns an id, or null for 0.
+fn id_value(id: u64) -> Value {
+    json!((id != 0).then_some(id))
 }
-fn hex(key: &[u8]) -> String {
-    hex::encode(key)
+
+/// Returns the name of an enum's value without its `prefix`, such as `up` for `STORE_STATE_UP`.
+fn state_name(name: &str, prefix: &str) -> String {
+    name.trim_start_matches(prefix).to_lowercase()
+}
+
+fn utc_text(time: Option<ProtoTime>) -> Option<String> {
+    Some(humantime::format_rfc3339_seconds(time?.try_into().ok()?).to_string())
 }

@@ -2,10 +2,12 @@
 
 use anyhow::Context;
 use clap::Subcommand;
-use proto::wire::{CancelOperatorRequest, OperatorState, OperatorStatus, OperatorsRequest, SchedulersRequest};
+use platform::admin_api::{
+    CancelOperatorRequest, ListOperatorsRequest, ListSchedulersRequest, Operator, UpdateSchedulerRequest, ms_of,
+};
 use serde_json::json;
 
-use super::{Client, describe_status};
+use super::{Client, message, state_name};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
@@ -48,51 +50,42 @@ pub(super) enum SchedulerCommand {
 }
 
 pub(super) async fn run(client: &mut Client, verb: &OperatorCommand, output: Output) -> anyhow::Result<String> {
-    match verb {
+    let operator = match verb {
         OperatorCommand::List { all, region } => {
-            let request = OperatorsRequest { id: 0, finished: *all, region_id: region.unwrap_or(0) };
-            let operators = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
-            Ok(operators_table(&operators).render(output))
+            let request = ListOperatorsRequest { include_ended: *all, region_id: region.unwrap_or(0), id: 0 };
+            let listed = message(client.list_operators(request).await)?;
+            return Ok(operators_table(&listed.operators).render(output));
         }
-        OperatorCommand::Show { id } => {
-            let operator = find(client, *id).await?;
-            Ok(operators_table(&[operator]).render_one(output))
-        }
-        OperatorCommand::Cancel { id } => {
-            let request = CancelOperatorRequest { id: *id };
-            let ended = client.cancel_operator(request).await.map_err(describe_status)?.into_inner().operator;
-            Ok(operators_table(&[ended.context("PD's answer names no operator")?]).render_one(output))
-        }
-    }
+        OperatorCommand::Show { id } => find(client, *id).await?.with_context(|| format!("no operator {id}"))?,
+        OperatorCommand::Cancel { id } => message(client.cancel_operator(CancelOperatorRequest { id: *id }).await)?,
+    };
+    Ok(operators_table(&[operator]).render_one(output))
 }
 
-async fn find(client: &mut Client, id: u64) -> anyhow::Result<OperatorStatus> {
-    let request = OperatorsRequest { id, finished: true, region_id: 0 };
-    let found = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
-    found.into_iter().next().with_context(|| format!("no operator {id}"))
+async fn find(client: &mut Client, id: u64) -> anyhow::Result<Option<Operator>> {
+    let request = ListOperatorsRequest { id, ..ListOperatorsRequest::default() };
+    Ok(message(client.list_operators(request).await)?.operators.into_iter().find(|operator| operator.id == id))
 }
 
-/// Fetches PD's operators (scheduled region changes) with these ids, and renders them as a table.
+/// Renders the operators with these ids, as far as the present PD knows them.
 pub(super) async fn show_operators(client: &mut Client, ids: &[u64], output: Output) -> anyhow::Result<String> {
     let mut found = Vec::new();
     for id in ids {
-        found.push(find(client, *id).await?);
+        found.extend(find(client, *id).await?);
     }
     Ok(operators_table(&found).render(output))
 }
 
-pub(super) fn operators_table(operators: &[OperatorStatus]) -> Table {
+fn operators_table(operators: &[Operator]) -> Table {
     let mut table = Table::new(&["id", "region", "rule", "state", "age_ms", "done", "steps", "reason", "outcome"]);
     for op in operators {
-        let state = OperatorState::try_from(op.state).unwrap_or(OperatorState::Running).as_str_name();
-        let age = if op.ran_ms > 0 { op.ran_ms } else { op.age_ms };
         table.row(vec![
             json!(op.id),
             json!(op.region_id),
             json!(op.rule),
-            json!(state.trim_start_matches("OPERATOR_STATE_").to_lowercase()),
-            json!(age),
-            json!(op.done),
+            json!(state_name(op.state().as_str_name(), "OPERATOR_STATE_")),
+            json!(ms_of(op.duration.or(op.age))),
+            json!(op.finished_steps),
             json!(op.steps),
             json!(op.reason),
             json!(op.outcome),
@@ -106,17 +99,14 @@ pub(super) async fn run_scheduler(
     verb: &SchedulerCommand,
     output: Output,
 ) -> anyhow::Result<String> {
-    let (name, enabled) = match verb {
-        SchedulerCommand::List => (String::new(), false),
-        SchedulerCommand::Enable { name } => (name.clone(), true),
-        SchedulerCommand::Disable { name } => (name.clone(), false),
-    };
-    let list =
-        client.schedulers(SchedulersRequest { name, enabled }).await.map_err(describe_status)?.into_inner().schedulers;
+    if let SchedulerCommand::Enable { name } | SchedulerCommand::Disable { name } = verb {
+        let enabled = Some(matches!(verb, SchedulerCommand::Enable { .. }));
+        message(client.update_scheduler(UpdateSchedulerRequest { name: name.clone(), enabled }).await)?;
+    }
 
     let mut table = Table::new(&["name", "enabled", "does"]);
-    for scheduler in list {
-        table.row(vec![json!(scheduler.name), json!(scheduler.enabled), json!(scheduler.does)]);
+    for scheduler in message(client.list_schedulers(ListSchedulersRequest {}).await)?.schedulers {
+        table.row(vec![json!(scheduler.name), json!(scheduler.enabled), json!(scheduler.description)]);
     }
     Ok(table.render(output))
 }

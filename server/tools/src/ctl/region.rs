@@ -1,28 +1,20 @@
 //! The subcommand `ctl region`.
 
-use anyhow::{Context, bail, ensure};
-use bytes::Bytes;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use platform::clock::SystemClock;
-use proto::{
-    keyspace,
-    wire::{
-        DescribeKeysRequest, FindRegionRequest, FindRegionResponse, FindTableRequest, KeyRange, MergeRegionRequest,
-        MoveLeaderRequest, MovePeerRequest, OperatorStatus, PlanRequest, RegionEpoch, RegionStatus, ScanRegionsRequest,
-        SplitRegionRequest, plan_request::Kind,
-    },
+use platform::admin_api::{
+    Epoch, GetRegionRequest, Hold, Key, ListRegionsRequest, Load, MergeRegionRequest, MoveReplicaRequest, Region,
+    ReleaseRegionRequest, ReplicaRole, SplitRegionRequest, TransferLeaderRequest, ms_of,
 };
-use raftstore::MonotonicClock;
+use proto::keyspace;
 use serde_json::{Value, json};
 
-use super::{Client, WaitOptions, describe_status, hex, leader_value, operator, verify, wait_for_operators};
+use super::{
+    Client, EndpointOptions, WaitOptions, id_value, message, operation::Change, operator, parse_timeout, verify,
+};
 use crate::output::{Output, Table};
-
-/// The page size for fetching the list of regions.
-const REGIONS_PAGE: u32 = 1000;
-/// The number of regions whose boundaries are described by one call. It keeps a request with long keys below the limit
-/// of a message.
-const DESCRIBE_REGIONS_MAX: usize = 100;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RegionCommand {
@@ -46,6 +38,18 @@ pub(super) enum RegionCommand {
         /// Splits at the middle of the region's data.
         #[arg(long, requires = "id")]
         at_half: bool,
+        /// Splits this SQL table, at --value or else at its start.
+        #[arg(long, value_name = "[SCHEMA.]NAME", conflicts_with_all = ["key", "at_half"])]
+        table: Option<String>,
+        /// The table's database [default: postgres]
+        #[arg(long, value_name = "NAME", requires = "table")]
+        database: Option<String>,
+        /// Splits this index of the table instead of its rows.
+        #[arg(long, value_name = "NAME", requires = "table")]
+        index: Option<String>,
+        /// The value of the first key column at which the new region begins. Repeat the flag for the next columns.
+        #[arg(long, value_name = "TEXT", requires = "table", allow_hyphen_values = true)]
+        value: Vec<String>,
         #[command(flatten)]
         change: ChangeOptions,
     },
@@ -68,6 +72,8 @@ pub(super) enum RegionCommand {
         /// The store that receives the replica.
         #[arg(long, value_name = "STORE")]
         to: u64,
+        #[command(flatten)]
+        hold: HoldOptions,
         #[command(flatten)]
         change: ChangeOptions,
     },
@@ -92,7 +98,14 @@ pub(super) enum RegionCommand {
         /// The store that becomes the leader.
         store: u64,
         #[command(flatten)]
+        hold: HoldOptions,
+        #[command(flatten)]
         change: ChangeOptions,
+    },
+    /// Lets PD move a region again that was moved by hand.
+    Release {
+        /// The region's id.
+        id: u64,
     },
 }
 
@@ -102,6 +115,12 @@ pub(super) struct ListOptions {
     /// Only regions of this SQL table: its name as in SQL, or the table id used in keys.
     #[arg(long, value_name = "[SCHEMA.]NAME", conflicts_with = "key")]
     table: Option<String>,
+    /// The table's database [default: postgres]
+    #[arg(long, value_name = "NAME", requires = "table")]
+    database: Option<String>,
+    /// Only regions that are held after a move by hand.
+    #[arg(long)]
+    held: bool,
     /// Only the region that contains this key (hex).
     #[arg(long, value_name = "HEX")]
     key: Option<String>,
@@ -129,102 +148,123 @@ pub(super) struct ChangeOptions {
     patience: WaitOptions,
 }
 
-pub(super) async fn run(client: &mut Client, verb: &RegionCommand, output: Output) -> anyhow::Result<String> {
-    let (region, kind, change) = match verb {
-        RegionCommand::List(filter) => return list(client, filter, output).await,
-        RegionCommand::Show { id, key } => {
-            let response = find(client, id.unwrap_or(0), key.as_deref()).await?;
-            return show(&response, output);
-        }
-        RegionCommand::Verify { id, trust, patience, .. } => {
-            return verify::run(client, *id, *trust, *patience, output).await;
-        }
-        RegionCommand::Split { id, key, at_half, change } => {
-            ensure!(*at_half || !key.is_empty(), "where? --key HEX or --at-half");
-            let keys = key.iter().map(|text| unhex(text)).collect::<anyhow::Result<Vec<_>>>()?;
-            let region_id = id.unwrap_or(0);
-            (*id, Kind::Split(SplitRegionRequest { region_id, keys, are_keys_checked: false }), change)
-        }
-        RegionCommand::Merge { id, into, change } => {
-            (Some(*into), Kind::Merge(MergeRegionRequest { region_id: *id, into_region_id: *into }), change)
-        }
-        RegionCommand::Move { id, from, to, change } => {
-            let request = MovePeerRequest { region_id: *id, from_store: *from, to_store: *to };
-            (Some(*id), Kind::Move(request), change)
-        }
-        RegionCommand::TransferLeader { id, store, change } => {
-            let request = MoveLeaderRequest { region_id: *id, to_store: *store };
-            (Some(*id), Kind::TransferLeader(request), change)
-        }
-    };
+/// Flags of the subcommands that move a replica or a leader.
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct HoldOptions {
+    /// How long PD leaves the region where it is afterwards [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    hold: Option<Duration>,
+    /// Holds the region until `region release`.
+    #[arg(long, conflicts_with = "hold")]
+    pin: bool,
+}
 
-    let epoch = change.epoch.as_deref().map(parse_epoch).transpose()?;
-    if change.patience.no_wait {
-        let planned = client.plan(PlanRequest { kind: Some(kind), epoch }).await.map_err(describe_status)?.into_inner();
-        return operator::show_operators(client, &planned.operator_ids, output).await;
-    }
-
-    let done = request_and_wait(client, kind, epoch, change.patience).await?;
-    match region {
-        Some(id) => show(&find(client, id, None).await?, output),
-        None => Ok(operator::operators_table(&done).render(output)),
+impl ChangeOptions {
+    fn epoch(&self) -> anyhow::Result<Option<Epoch>> {
+        self.epoch.as_deref().map(parse_epoch).transpose()
     }
 }
 
-/// Asks PD for a region change and waits until it has finished. A change in progress is lost when the PD leader
-/// changes. The request is then sent again, if repeating it is safe.
-async fn request_and_wait(
+fn hex_key(text: &str) -> Key {
+    Key { hex: text.to_owned(), ..Key::default() }
+}
+
+pub(super) async fn run(
     client: &mut Client,
-    kind: Kind,
-    mut epoch: Option<RegionEpoch>,
-    patience: WaitOptions,
-) -> anyhow::Result<Vec<OperatorStatus>> {
-    // Two kinds of request are unsafe to repeat. A split without a key would halve the region a second time, and a
-    // merge may already have removed its source region.
-    let is_unsafe_to_repeat = match &kind {
-        Kind::Split(split) => split.keys.is_empty(),
-        Kind::Merge(_) => true,
-        Kind::Move(_) | Kind::TransferLeader(_) => false,
+    remote: &EndpointOptions,
+    verb: &RegionCommand,
+    output: Output,
+) -> anyhow::Result<String> {
+    let (request, shown, change) = match verb {
+        RegionCommand::List(filter) => return list(client, filter, output).await,
+        RegionCommand::Show { id, key } => {
+            return Ok(show(&find(client, id.unwrap_or(0), key.as_deref()).await?, output));
+        }
+        RegionCommand::Verify { id, trust, patience, .. } => {
+            return verify::run(remote, *id, *trust, *patience, output).await;
+        }
+        RegionCommand::Release { id } => {
+            let region = message(client.release_region(ReleaseRegionRequest { region_id: *id, key: None }).await)?;
+            return Ok(show(&region, output));
+        }
+        RegionCommand::Split { id, key, at_half, table, database, index, value, change } => {
+            let in_table = table.clone().map(|table| Key {
+                database: database.clone().unwrap_or_default(),
+                table,
+                index: index.clone().unwrap_or_default(),
+                values: value.clone(),
+                hex: String::new(),
+            });
+            let keys = Vec::from_iter(key.iter().map(|text| hex_key(text)).chain(in_table));
+            ensure!(*at_half || !keys.is_empty(), "where? --table NAME --value TEXT, --key HEX or --at-half");
+
+            let region_id = id.unwrap_or(0);
+            let request = SplitRegionRequest { keys, region_id, epoch: change.epoch()?, ..Default::default() };
+            (Change::Split(request), *id, change)
+        }
+        RegionCommand::Merge { id, into, change } => {
+            let request = MergeRegionRequest {
+                region_id: *id,
+                into_region_id: *into,
+                epoch: change.epoch()?,
+                ..Default::default()
+            };
+            (Change::Merge(request), Some(*into), change)
+        }
+        RegionCommand::Move { id, from, to, hold, change } => {
+            let request = MoveReplicaRequest {
+                region_id: *id,
+                from_store_id: *from,
+                to_store_id: *to,
+                hold: hold.hold.map(TryInto::try_into).transpose()?,
+                pin: hold.pin,
+                epoch: change.epoch()?,
+                ..Default::default()
+            };
+            (Change::Move(request), Some(*id), change)
+        }
+        RegionCommand::TransferLeader { id, store, hold, change } => {
+            let request = TransferLeaderRequest {
+                region_id: *id,
+                to_store_id: *store,
+                hold: hold.hold.map(TryInto::try_into).transpose()?,
+                pin: hold.pin,
+                epoch: change.epoch()?,
+                ..Default::default()
+            };
+            (Change::Transfer(request), Some(*id), change)
+        }
     };
 
-    let started = SystemClock.now();
-    loop {
-        let request = PlanRequest { kind: Some(kind.clone()), epoch };
-        let planned = client.plan(request).await.map_err(describe_status)?.into_inner();
-        if let Some(done) = wait_for_operators(client, &planned.operator_ids, patience).await? {
-            return Ok(done);
-        }
-
-        if is_unsafe_to_repeat || SystemClock.now().since(started) >= patience.timeout {
-            bail!("PD has changed, and the new one does not know the operator: look at the region");
-        }
-        // Retry without the expected epoch, because steps of the first attempt may already have changed the region's
-        // epoch.
-        epoch = None;
+    let operation = request.make(client, change.patience, "the change still runs").await?;
+    let is_at_value = matches!(verb, RegionCommand::Split { table: Some(_), .. });
+    let new_region = operation.region_ids.first().copied().filter(|_| is_at_value);
+    match new_region.or(shown).filter(|_| !change.patience.no_wait) {
+        Some(id) => Ok(show(&find(client, id, None).await?, output)),
+        None => operator::show_operators(client, &operation.operator_ids, output).await,
     }
 }
 
 async fn list(client: &mut Client, filter: &ListOptions, output: Output) -> anyhow::Result<String> {
-    let mut range = KeyRange::default();
-    if let Some(table) = &filter.table {
-        range = match table.parse() {
-            Ok(number) => (&keyspace::table_range(keyspace::SQL_KEYSPACE, number)).into(),
-            Err(_) => {
-                let request = FindTableRequest { name: table.clone() };
-                client.find_table(request).await.map_err(describe_status)?.into_inner().range.unwrap_or_default()
-            }
-        };
+    let mut request = ListRegionsRequest::default();
+    if let Some(number) = filter.table.as_ref().and_then(|table| table.parse().ok()) {
+        let range = keyspace::table_range(keyspace::SQL_KEYSPACE, number);
+        request.start_key = hex::encode(range.start);
+        request.end_key = hex::encode(range.end);
+    } else {
+        request.table = filter.table.clone().unwrap_or_default();
+        request.database = filter.database.clone().unwrap_or_default();
     }
 
     let mut regions = match &filter.key {
-        Some(key) => vec![find(client, 0, Some(key)).await?.region.unwrap_or_default()],
-        None => scan(client, range).await?,
+        Some(key) => vec![find(client, 0, Some(key)).await?],
+        None => scan(client, request).await?,
     };
-    let has_peer_on = |r: &RegionStatus, store| r.region.iter().flat_map(|r| &r.peers).any(|p| p.store_id == store);
-    regions.retain(|r| filter.store.is_none_or(|store| has_peer_on(r, store)));
+    regions.retain(|r| filter.store.is_none_or(|store| r.replicas.iter().any(|replica| replica.store_id == store)));
+    regions.retain(|r| !filter.held || r.hold.is_some());
 
     if filter.hot {
-        regions.sort_by_key(|r| std::cmp::Reverse(requests_per_second(r)));
+        regions.sort_by_key(|r| std::cmp::Reverse(requests_per_second(r.load)));
     }
     if filter.size {
         regions.sort_by_key(|r| std::cmp::Reverse(r.approximate_bytes));
@@ -232,70 +272,47 @@ async fn list(client: &mut Client, filter: &ListOptions, output: Output) -> anyh
     regions.truncate(filter.limit.unwrap_or(usize::MAX));
 
     let mut table = regions_table();
-    for page in regions.chunks(DESCRIBE_REGIONS_MAX) {
-        let bounds = if output == Output::Table { readable_bounds(client, page).await } else { Vec::new() };
-        let mut bounds = bounds.into_iter();
-        for region in page {
-            let mut row = region_row(region);
-            // The second and third columns are the start and the end.
-            for (cell, text) in row[1..3].iter_mut().zip(&mut bounds) {
-                *cell = Value::String(text);
-            }
-            table.row(row);
+    for region in &regions {
+        let mut row = region_row(region);
+        if output == Output::Table {
+            row[1] = readable_border(&region.start, &region.start_key, "first key");
+            row[2] = readable_border(&region.end, &region.end_key, "last key");
         }
+        table.row(row);
     }
     Ok(table.render(output))
 }
 
-/// Returns the start and then the end of each region, as a table's name and the values of a key. Returns nothing if the
-/// node cannot tell, because it does not serve SQL yet.
-async fn readable_bounds(client: &mut Client, regions: &[RegionStatus]) -> Vec<String> {
-    let mut keys = Vec::new();
-    for status in regions {
-        let range = status.region.as_ref().and_then(|region| region.range.clone()).unwrap_or_default();
-        keys.extend([range.start_key, range.end_key]);
+/// Returns a border as a table's name and the values of a key, or as the hexadecimal `key` if the node cannot tell.
+fn readable_border(text: &str, key: &str, unbounded: &str) -> Value {
+    match (text, key) {
+        (_, "") => json!(unbounded),
+        ("", _) => json!(key),
+        // Users choose names and keys, which must not control the administrator's terminal.
+        _ => json!(text.replace(char::is_control, "?")),
     }
-
-    let Ok(response) = client.describe_keys(DescribeKeysRequest { keys }).await else { return Vec::new() };
-    let printable = |(text, unbounded): (String, &str)| {
-        if text.is_empty() {
-            unbounded.to_owned()
-        } else {
-            // Users choose names and keys, which must not control the administrator's terminal.
-            text.replace(char::is_control, "?")
-        }
-    };
-    response.into_inner().texts.into_iter().zip(["first key", "last key"].into_iter().cycle()).map(printable).collect()
 }
 
-pub(crate) async fn scan(client: &mut Client, mut range: KeyRange) -> anyhow::Result<Vec<RegionStatus>> {
+/// Returns the regions of all pages.
+pub(crate) async fn scan(client: &mut Client, mut request: ListRegionsRequest) -> anyhow::Result<Vec<Region>> {
     let mut regions = Vec::new();
     loop {
-        let request = ScanRegionsRequest { range: Some(range.clone()), limit: REGIONS_PAGE };
-        let page = client.list_regions(request).await.map_err(describe_status)?.into_inner().regions;
-        let full = page.len() == REGIONS_PAGE as usize;
-        let end = page.last().and_then(end_key);
-        regions.extend(page);
-
-        match end {
-            Some(end) if full && !end.is_empty() => range.start_key = end,
-            _ => return Ok(regions),
+        let page = message(client.list_regions(request.clone()).await)?;
+        regions.extend(page.regions);
+        if page.next_page_token.is_empty() {
+            return Ok(regions);
         }
+        request.page_token = page.next_page_token;
     }
 }
 
-fn end_key(status: &RegionStatus) -> Option<Bytes> {
-    Some(status.region.as_ref()?.range.as_ref()?.end_key.clone())
-}
-
-async fn find(client: &mut Client, region_id: u64, key: Option<&str>) -> anyhow::Result<FindRegionResponse> {
-    let key = key.map(unhex).transpose()?.unwrap_or_default();
-    let found = client.find_region(FindRegionRequest { region_id, key }).await.map_err(describe_status)?.into_inner();
-    match (&found.region, region_id) {
-        (Some(_), _) => Ok(found),
-        (None, 0) => bail!("no leader has reported the region of this key yet"),
-        (None, id) => bail!("no region {id}"),
-    }
+async fn find(client: &mut Client, region_id: u64, key: Option<&str>) -> anyhow::Result<Region> {
+    // The API takes no empty key, which is the first one of PD's region.
+    let request = match key {
+        Some("") => GetRegionRequest { region_id: proto::PD_REGION.0, key: None },
+        _ => GetRegionRequest { region_id, key: key.map(hex_key) },
+    };
+    message(client.get_region(request).await)
 }
 
 fn regions_table() -> Table {
@@ -314,42 +331,47 @@ fn regions_table() -> Table {
     ])
 }
 
-fn peers(status: &RegionStatus) -> Value {
-    let peers = status.region.iter().flat_map(|r| &r.peers);
-    let role = |role: i32| match role {
-        0 => "",
-        1 => " learner",
-        2 => " incoming",
-        _ => " outgoing",
+fn peers(region: &Region) -> Value {
+    let role = |role: ReplicaRole| match role {
+        ReplicaRole::Voter | ReplicaRole::Unspecified => "",
+        ReplicaRole::Learner => " learner",
+        ReplicaRole::IncomingVoter => " incoming",
+        ReplicaRole::OutgoingVoter => " outgoing",
     };
-    json!(peers.map(|p| format!("{}@s{}{}", p.id, p.store_id, role(p.role))).collect::<Vec<_>>())
+    Value::from_iter(region.replicas.iter().map(|p| format!("{}@s{}{}", p.id, p.store_id, role(p.role()))))
 }
 
-fn requests_per_second(status: &RegionStatus) -> u64 {
-    status.load.as_ref().map_or(0, |l| l.reads_per_s + l.writes_per_s)
+pub(crate) fn requests_per_second(load: Option<Load>) -> u64 {
+    load.map_or(0, |load| load.reads_per_second + load.writes_per_second)
 }
 
-fn region_row(status: &RegionStatus) -> Vec<Value> {
-    let region = status.region.clone().unwrap_or_default();
-    let range = region.range.unwrap_or_default();
-    let epoch = region.epoch.unwrap_or_default();
+pub(crate) fn epoch_text(epoch: Option<Epoch>) -> String {
+    let Epoch { conf_version, version } = epoch.unwrap_or_default();
+    format!("{conf_version}/{version}")
+}
+
+fn hold_text(hold: Hold) -> String {
+    let remaining = Duration::from_secs(ms_of(hold.remaining).div_ceil(1000));
+    if hold.pinned { "pinned".to_owned() } else { humantime::format_duration(remaining).to_string() }
+}
+
+fn region_row(region: &Region) -> Vec<Value> {
     vec![
         json!(region.id),
-        json!(hex(&range.start_key)),
-        json!(hex(&range.end_key)),
-        json!(format!("{}/{}", epoch.conf_ver, epoch.version)),
-        leader_value(status.leader.as_ref()),
-        json!(status.term),
-        peers(status),
-        json!(status.applied_index),
-        json!(status.committed_index),
-        json!(status.approximate_bytes),
-        json!(requests_per_second(status)),
+        json!(region.start_key),
+        json!(region.end_key),
+        json!(epoch_text(region.epoch)),
+        id_value(region.leader_store_id),
+        json!(region.term),
+        peers(region),
+        json!(region.applied_index),
+        json!(region.committed_index),
+        json!(region.approximate_bytes),
+        json!(requests_per_second(region.load)),
     ]
 }
 
-fn show(response: &FindRegionResponse, output: Output) -> anyhow::Result<String> {
-    let status = response.region.as_ref().context("no such region")?;
+fn show(region: &Region, output: Output) -> String {
     let mut table = Table::new(&[
         "id",
         "start",
@@ -370,58 +392,37 @@ fn show(response: &FindRegionResponse, output: Output) -> anyhow::Result<String>
         "behind",
         "down",
         "operator",
+        "held",
     ]);
 
-    let load = status.load.unwrap_or_default();
-    let mut row = region_row(status);
+    let load = region.load.unwrap_or_default();
+    let mut row = region_row(region);
     row.pop();
-    let behind = status.progress.iter().filter(|p| p.matched < status.committed_index).map(|p| {
+    let behind = region.replicas.iter().filter(|p| p.entries_behind > 0).map(|p| {
         let snapshot = if p.needs_snapshot { ", needs a snapshot" } else { "" };
-        format!("{}: {} entries{snapshot}", p.peer_id, status.committed_index - p.matched)
+        format!("{}: {} entries{snapshot}", p.id, p.entries_behind)
     });
-    let down = status.progress.iter().filter(|p| !p.active).map(|p| p.peer_id);
+    let down = region.replicas.iter().filter(|p| p.silent).map(|p| p.id);
 
     row.extend([
-        json!(status.approximate_keys),
-        json!(load.reads_per_s),
-        json!(load.writes_per_s),
-        json!(load.read_bytes_per_s),
-        json!(load.write_bytes_per_s),
-        json!(status.affinity.as_ref().map(|affinity| affinity.gateway_store).filter(|store| *store != 0)),
+        json!(region.approximate_keys),
+        json!(load.reads_per_second),
+        json!(load.writes_per_second),
+        json!(load.read_bytes_per_second),
+        json!(load.write_bytes_per_second),
+        id_value(region.gateway_store_id),
         json!(behind.collect::<Vec<_>>()),
         json!(down.collect::<Vec<_>>()),
-        response.operator.as_ref().map_or(Value::Null, |op| json!(format!("{} {}: {}", op.id, op.rule, op.reason))),
+        json!(region.operator.as_ref().map(|op| format!("{} {}: {}", op.id, op.rule, op.reason))),
+        json!(region.hold.map(hold_text)),
     ]);
 
     table.row(row);
-    Ok(table.render_one(output))
+    table.render_one(output)
 }
 
-fn parse_epoch(text: &str) -> anyhow::Result<RegionEpoch> {
+fn parse_epoch(text: &str) -> anyhow::Result<Epoch> {
     let parsed = text.split_once('/').and_then(|(c, v)| Some((c.parse().ok()?, v.parse().ok()?)));
-    let (conf_ver, version) = parsed.with_context(|| format!("--epoch {text:?} is not CONF/VERSION"))?;
-    Ok(RegionEpoch { conf_ver, version })
-}
-
-fn unhex(text: &str) -> anyhow::Result<Bytes> {
-    let digits = text.as_bytes();
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    // `from_str_radix` alone would also accept a leading sign.
-    let is_byte = |pair: &[u8]| pair.len() == 2 && pair.iter().all(u8::is_ascii_hexdigit);
-    let bytes: Option<Vec<u8>> = digits.chunks(2).map(|pair| byte(pair).filter(|_| is_byte(pair))).collect();
-    Ok(bytes.with_context(|| format!("key {text:?} is not hexadecimal, two digits a byte"))?.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_are_hexadecimal() {
-        assert_eq!(unhex("00ff10").expect("hex"), Bytes::from_static(&[0, 255, 16]));
-        for bad in ["0", "zz", "+1", "0x10", "ä"] {
-            assert!(unhex(bad).is_err(), "{bad}");
-        }
-        assert!(parse_epoch("3").is_err() && parse_epoch("3/x").is_err());
-    }
+    let (conf_version, version) = parsed.with_context(|| format!("--epoch {text:?} is not CONF/VERSION"))?;
+    Ok(Epoch { conf_version, version })
 }

@@ -1,16 +1,10 @@
 //! The subcommand `ctl store`.
 
-use anyhow::{bail, ensure};
 use clap::Subcommand;
-use kv::Clock;
-use platform::clock::SystemClock;
-use proto::wire::{
-    GetStoresRequest, Store, StoreChange, StoreChangeRequest, StoreChangeResponse, StoreState, StoreStatus,
-};
-use raftstore::MonotonicClock;
+use platform::admin_api::{GetStoreRequest, ListStoresRequest, Store, UndrainStoreRequest, ms_of};
 use serde_json::json;
 
-use super::{Client, LOOK_AGAIN_AFTER, WaitOptions, describe_status};
+use super::{Client, WaitOptions, message, operation::Change, region::requests_per_second};
 use crate::output::{Output, Table, human_bytes};
 
 #[derive(Debug, Subcommand)]
@@ -44,78 +38,32 @@ pub(super) enum StoreCommand {
 }
 
 pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output) -> anyhow::Result<String> {
-    let changed = match verb {
+    let (store_id, change, patience) = match *verb {
         StoreCommand::List => {
-            let stores = client.list_stores(GetStoresRequest {}).await.map_err(describe_status)?.into_inner().stores;
+            let stores = message(client.list_stores(ListStoresRequest {}).await)?.stores;
             let table = if output == Output::Table { summary_table(&stores) } else { stores_table(&stores) };
             return Ok(table.render(output));
         }
-        StoreCommand::Show { id } => {
-            let mut stores =
-                client.list_stores(GetStoresRequest {}).await.map_err(describe_status)?.into_inner().stores;
-            stores.retain(|s| s.store.as_ref().is_some_and(|s| s.id == *id));
-            ensure!(!stores.is_empty(), "no store {id}");
-            return Ok(stores_table(&stores).render_one(output));
+        StoreCommand::Show { id } => return show(client, id, output).await,
+        StoreCommand::Up { id } => {
+            let store = message(client.undrain_store(UndrainStoreRequest { store_id: id }).await)?;
+            return Ok(stores_table(&[store]).render_one(output));
         }
-        StoreCommand::Up { id } => change_store(client, *id, StoreChange::Up).await?,
-        StoreCommand::Drain { id, patience } => drain(client, *id, *patience).await?,
-        StoreCommand::Remove { id, patience } => {
-            let drained = match state_of(client, *id).await? {
-                StoreState::Removed => change_store(client, *id, StoreChange::None).await?,
-                _ => drain(client, *id, *patience).await?,
-            };
-            match drained.replicas {
-                0 => change_store(client, *id, StoreChange::Remove).await?,
-                _ => drained,
-            }
-        }
+        StoreCommand::Drain { id, patience } => (id, Change::Drain(id), patience),
+        StoreCommand::Remove { id, patience } => (id, Change::Remove(id), patience),
     };
 
-    let stores: Vec<_> = changed.store.into_iter().collect();
-    ensure!(!stores.is_empty(), "PD's answer names no store");
-    Ok(stores_table(&stores).render_one(output))
+    change.make(client, patience, &format!("store {store_id} is not known to be empty")).await?;
+    show(client, store_id, output).await
 }
 
-async fn change_store(client: &mut Client, store_id: u64, change: StoreChange) -> anyhow::Result<StoreChangeResponse> {
-    let request = StoreChangeRequest { store_id, change: change as i32 };
-    Ok(client.change_store(request).await.map_err(describe_status)?.into_inner())
-}
-
-async fn state_of(client: &mut Client, id: u64) -> anyhow::Result<StoreState> {
-    let now = change_store(client, id, StoreChange::None).await?;
-    let state = now.store.and_then(|s| s.store).map_or(0, |s| s.state);
-    Ok(StoreState::try_from(state).unwrap_or(StoreState::Up))
-}
-
-async fn drain(client: &mut Client, id: u64, patience: WaitOptions) -> anyhow::Result<StoreChangeResponse> {
-    let started = SystemClock.now();
-    // An error of this first call is final, because it may be PD's refusal of the drain. Errors of later calls are
-    // retried, because a change of the PD leader can cause them.
-    let mut response = Ok(change_store(client, id, StoreChange::Drain).await?);
-
-    let progress = crate::progress::spinner(&format!("draining store {id}"));
-    loop {
-        let left = match response {
-            Ok(response) => match (response.replicas, response.store.as_ref().map_or(0, |s| s.leaders)) {
-                (0, 0) => return Ok(response),
-                _ if patience.no_wait => return Ok(response),
-                (replicas, leaders) => format!("{replicas} replicas and {leaders} leaderships are left"),
-            },
-            Err(error) => format!("{error:#}"),
-        };
-
-        if SystemClock.now().since(started) >= patience.timeout {
-            bail!("store {id} is not empty after {} s: {left}", patience.timeout.as_secs_f64());
-        }
-
-        progress.set_message(left);
-        SystemClock.sleep(LOOK_AGAIN_AFTER).await;
-        response = change_store(client, id, StoreChange::None).await;
-    }
+async fn show(client: &mut Client, store_id: u64, output: Output) -> anyhow::Result<String> {
+    let store = message(client.get_store(GetStoreRequest { store_id }).await)?;
+    Ok(stores_table(&[store]).render_one(output))
 }
 
 fn state_name(store: &Store) -> String {
-    store.state().as_str_name().trim_start_matches("STORE_STATE_").to_lowercase()
+    super::state_name(store.state().as_str_name(), "STORE_STATE_")
 }
 
 fn labels(store: &Store) -> Vec<String> {
@@ -125,28 +73,27 @@ fn labels(store: &Store) -> Vec<String> {
 }
 
 /// The main fields of each store, few enough for a terminal.
-fn summary_table(stores: &[StoreStatus]) -> Table {
+fn summary_table(stores: &[Store]) -> Table {
     let mut table =
         Table::new(&["id", "address", "state", "regions", "leaders", "free", "cpu", "requests/s", "release", "labels"]);
-    for status in stores {
-        let store = status.store.clone().unwrap_or_default();
+    for store in stores {
         table.row(vec![
             json!(store.id),
             json!(store.address),
-            json!(state_name(&store)),
-            json!(status.regions),
-            json!(status.leaders),
-            json!(human_bytes(status.available_bytes)),
-            json!(format!("{}%", status.cpu_percent)),
-            json!(status.load.as_ref().map_or(0, |load| load.reads_per_s + load.writes_per_s)),
-            json!(store.reported_build().release),
-            json!(labels(&store)),
+            json!(state_name(store)),
+            json!(store.replica_count),
+            json!(store.leader_count),
+            json!(human_bytes(store.available_bytes)),
+            json!(format!("{}%", store.cpu_percent)),
+            json!(requests_per_second(store.load)),
+            json!(store.release),
+            json!(labels(store)),
         ]);
     }
     table
 }
 
-pub(crate) fn stores_table(stores: &[StoreStatus]) -> Table {
+pub(crate) fn stores_table(stores: &[Store]) -> Table {
     let mut table = Table::new(&[
         "id",
         "address",
@@ -167,28 +114,26 @@ pub(crate) fn stores_table(stores: &[StoreStatus]) -> Table {
         "snapshots_running",
         "release",
     ]);
-    for status in stores {
-        let store = status.store.clone().unwrap_or_default();
-        let snapshots = status.snapshots.unwrap_or_default();
+    for store in stores {
         table.row(vec![
             json!(store.id),
             json!(store.address),
-            json!(state_name(&store)),
-            json!(status.regions),
-            json!(status.leaders),
-            json!(status.silent_ms),
+            json!(state_name(store)),
+            json!(store.replica_count),
+            json!(store.leader_count),
+            json!(ms_of(store.silence)),
             json!(store.sql_address),
             json!(store.http_address),
-            json!(status.available_bytes),
-            json!(labels(&store)),
-            json!(status.load.as_ref().map_or(0, |l| l.reads_per_s + l.writes_per_s)),
-            json!(status.cpu_percent),
-            json!(status.slow_score),
-            json!(status.clock_skew_ms),
-            json!(snapshots.sent),
-            json!(snapshots.received),
-            json!(snapshots.sending + snapshots.receiving),
-            json!(store.reported_build().release),
+            json!(store.available_bytes),
+            json!(labels(store)),
+            json!(requests_per_second(store.load)),
+            json!(store.cpu_percent),
+            json!(store.slow_score),
+            json!(store.clock_skew_ms),
+            json!(store.snapshots_sent),
+            json!(store.snapshots_received),
+            json!(store.snapshots_running),
+            json!(store.release),
         ]);
     }
     table

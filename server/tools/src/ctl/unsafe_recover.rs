@@ -30,7 +30,6 @@ use raftstore::{
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::hex;
 use crate::{
     encryption_key::EncryptionKeyOptions,
     output::{Output, Table},
@@ -225,15 +224,15 @@ fn print_warnings(plan: &RecoveryPlan) {
     for hole in &plan.holes {
         eprintln!(
             "HOLE: no surviving store has a replica of the keys {} .. {}: they stay unavailable, their rows are gone.",
-            hex(&hole.start_key),
-            hex(&hole.end_key)
+            hex::encode(&hole.start_key),
+            hex::encode(&hole.end_key)
         );
     }
 }
 
 fn id_and_key_range(region: &Region) -> Vec<Value> {
     let range = region.range.clone().unwrap_or_default();
-    vec![json!(region.id), json!(hex(&range.start_key)), json!(hex(&range.end_key))]
+    vec![json!(region.id), json!(hex::encode(&range.start_key)), json!(hex::encode(&range.end_key))]
 }
 
 fn epoch(region: &Region) -> String {
@@ -271,7 +270,10 @@ fn render_plan(plan: &RecoveryPlan, which: impl Fn(&Rescue) -> bool, output: Out
             json!(rescue.applied_index),
             json!(rescue.last_index),
             json!(rescue.given_up),
-            rescue.keeps.as_ref().map_or(Value::Null, |k| json!(format!("{}..{}", hex(&k.start_key), hex(&k.end_key)))),
+            rescue
+                .keeps
+                .as_ref()
+                .map_or(Value::Null, |k| json!(format!("{}..{}", hex::encode(&k.start_key), hex::encode(&k.end_key)))),
         ]);
         table.row(row);
     }

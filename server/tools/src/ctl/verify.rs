@@ -1,40 +1,40 @@
 //! The subcommand `ctl region verify`.
 
 use anyhow::{bail, ensure};
-use kv::Clock;
-use platform::clock::SystemClock;
-use proto::{
-    keyspace,
-    wire::{KeyRange, Region, ReplicaDifference, VerifyOutcome, VerifyRegionRequest, VerifyRegionResponse},
+use platform::admin_api::{
+    Difference, GetRegionRequest, Key, ListRegionsRequest, Region, Verification, VerificationOutcome,
+    VerifyRegionRequest,
 };
-use raftstore::MonotonicClock;
+use proto::keyspace;
 use serde_json::{Value, json};
 
-use super::{Client, LOOK_AGAIN_AFTER, WaitOptions, describe_status, hex, region};
+use super::{CALL_TIMEOUT, Client, EndpointOptions, WaitOptions, connect, message, region, state_name};
 use crate::output::{Output, Table};
-
-/// The maximum time that the server waits for the comparison before it answers one call.
-const WAIT_MS: u64 = 2_000;
 
 /// Compares the replicas of one region or of all regions. Fails if any differ or have not answered.
 pub(super) async fn run(
-    client: &mut Client,
+    remote: &EndpointOptions,
     id: Option<u64>,
     trusted_store: Option<u64>,
     patience: WaitOptions,
     output: Output,
 ) -> anyhow::Result<String> {
+    ensure!(!patience.no_wait, "a comparison has no outcome before it is waited for");
+    let client = &mut connect(remote, Some(patience.timeout + 2 * CALL_TIMEOUT))?;
     let regions = match id {
         Some(id) => vec![Region { id, ..Region::default() }],
-        None => list_regions(client, KeyRange::default()).await?,
+        None => region::scan(client, ListRegionsRequest::default()).await?,
     };
+    let trusted_store_id = trusted_store.unwrap_or(0);
+    let request =
+        VerifyRegionRequest { trusted_store_id, wait: patience.timeout.try_into().ok(), ..Default::default() };
 
     let mut table = Table::new(&["region", "outcome", "epoch", "index", "records", "stores", "silent", "differences"]);
     let mut unequal_regions = 0;
     for region in crate::progress::bar("comparing replicas", regions.len(), "regions").wrap_iter(regions.iter()) {
-        let (id, answer) = verify_across_merges(client, region, trusted_store, patience).await?;
-        unequal_regions += usize::from(answer.outcome() != VerifyOutcome::Equal);
-        table.row(result_row(id, &answer));
+        let answer = verify_across_merges(client, region, &request).await?;
+        unequal_regions += usize::from(answer.outcome() != VerificationOutcome::Equal);
+        table.row(result_row(&answer));
     }
 
     let text = table.render(output);
@@ -46,65 +46,37 @@ pub(super) async fn run(
     Ok(text)
 }
 
-async fn list_regions(client: &mut Client, range: KeyRange) -> anyhow::Result<Vec<Region>> {
-    Ok(region::scan(client, range).await?.into_iter().filter_map(|status| status.region).collect())
-}
-
-/// Compares the replicas of `region`. If it has a range, and was merged away since it was listed, compares those of the
-/// region that has its keys now. Returns the id of the compared region, and the outcome.
+/// Compares the replicas of `region`. If it was listed, and was merged away since, compares those of the region that has
+/// its keys now.
 async fn verify_across_merges(
     client: &mut Client,
     region: &Region,
-    trusted_store: Option<u64>,
-    patience: WaitOptions,
-) -> anyhow::Result<(u64, VerifyRegionResponse)> {
-    let mut id = region.id;
+    request: &VerifyRegionRequest,
+) -> anyhow::Result<Verification> {
+    let mut region_id = region.id;
     loop {
-        let error = match await_verification(client, id, trusted_store, patience).await {
-            Ok(answer) => return Ok((id, answer)),
+        let error = match message(client.verify_region(VerifyRegionRequest { region_id, ..request.clone() }).await) {
+            Ok(answer) => return Ok(answer),
             Err(error) => error,
         };
-
-        let Some(range) = region.range.clone() else { return Err(error) };
-        let owners = list_regions(client, range).await?;
-        if owners.is_empty() || owners.iter().any(|owner| owner.id == id) {
+        if region.start_key.is_empty() {
             return Err(error);
         }
-        id = owners[0].id;
-    }
-}
 
-async fn await_verification(
-    client: &mut Client,
-    region_id: u64,
-    trusted_store: Option<u64>,
-    patience: WaitOptions,
-) -> anyhow::Result<VerifyRegionResponse> {
-    ensure!(!patience.no_wait, "a comparison has no outcome before it is waited for");
-
-    let started = SystemClock.now();
-    let trusted_store_id = trusted_store.unwrap_or(0);
-    let mut request = VerifyRegionRequest { region_id, mark: 0, wait_ms: WAIT_MS, trusted_store_id };
-    loop {
-        let answer = client.verify_region(request).await.map_err(describe_status)?.into_inner();
-        if answer.ended || SystemClock.now().since(started) >= patience.timeout {
-            return Ok(answer);
+        let key = Some(Key { hex: region.start_key.clone(), ..Key::default() });
+        match client.get_region(GetRegionRequest { region_id: 0, key }).await.map(|owner| owner.get_ref().id) {
+            Ok(owner) if owner != region_id => region_id = owner,
+            _ => return Err(error),
         }
-
-        request.mark = answer.mark;
-        SystemClock.sleep(LOOK_AGAIN_AFTER).await;
     }
 }
 
-fn result_row(id: u64, answer: &VerifyRegionResponse) -> Vec<Value> {
-    let Region { epoch, .. } = answer.region.clone().unwrap_or_default();
-    let epoch = epoch.unwrap_or_default();
-    let outcome = answer.outcome().as_str_name().trim_start_matches("VERIFY_OUTCOME_").to_lowercase();
+fn result_row(answer: &Verification) -> Vec<Value> {
     let (answered, silent): (Vec<_>, Vec<_>) = answer.replicas.iter().partition(|r| r.answered);
     vec![
-        json!(id),
-        json!(outcome),
-        json!(format!("{}/{}", epoch.conf_ver, epoch.version)),
+        json!(answer.region_id),
+        json!(state_name(answer.outcome().as_str_name(), "VERIFICATION_OUTCOME_")),
+        json!(region::epoch_text(answer.epoch)),
         json!(answer.index),
         json!(answered.iter().map(|r| r.records).max()),
         json!(answered.iter().map(|r| format!("s{}", r.store_id)).collect::<Vec<_>>()),
@@ -113,8 +85,8 @@ fn result_row(id: u64, answer: &VerifyRegionResponse) -> Vec<Value> {
     ]
 }
 
-fn describe_difference(difference: &ReplicaDifference) -> Vec<String> {
-    let who = format!("s{} differs from s{}", difference.store_id, difference.than_store_id);
+fn describe_difference(difference: &Difference) -> Vec<String> {
+    let who = format!("s{} differs from s{}", difference.store_id, difference.reference_store_id);
     let of_region = (!difference.region.is_empty()).then(|| format!("{who}: the region is {}", difference.region));
     let ranges = difference
         .ranges
@@ -123,27 +95,29 @@ fn describe_difference(difference: &ReplicaDifference) -> Vec<String> {
     of_region.into_iter().chain(ranges).collect()
 }
 
-/// Formats a range boundary in hex. For a key of a SQL table, also shows its table id and index id (0 for table rows).
-fn format_boundary(key: &[u8]) -> String {
-    match keyspace::split_prefix(key) {
+/// Adds the table id and the index id (0 for table rows) to the hexadecimal key of a SQL table.
+fn format_boundary(key: &str) -> String {
+    match keyspace::split_prefix(&hex::decode(key).unwrap_or_default()) {
         Some((keyspace::SQL_KEYSPACE, table, index, rest)) => {
-            format!("{} (table {table} index {index} key {})", hex(key), hex(rest))
+            format!("{key} (table {table} index {index} key {})", hex::encode(rest))
         }
         _ if key.is_empty() => "the end".into(),
-        _ => hex(key),
+        _ => key.to_owned(),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use platform::admin_api::KeyRange;
+
     use super::*;
 
     #[test]
     fn ranges_are_named_by_table_and_index() {
         let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, 103, 2).to_vec();
         key.push(0x80);
-        let ranges = vec![KeyRange { start_key: key.into(), end_key: Default::default() }];
-        let found = ReplicaDifference { store_id: 3, than_store_id: 1, ranges, ..Default::default() };
+        let ranges = vec![KeyRange { start_key: hex::encode(key), end_key: String::new() }];
+        let found = Difference { store_id: 3, reference_store_id: 1, ranges, ..Default::default() };
         let expected = "s3 differs from s1 in 00010000000000670000000280 (table 103 index 2 key 80) .. the end";
         assert_eq!(describe_difference(&found), [expected]);
     }

@@ -63,18 +63,32 @@ def transfer_leader(turn, region, *flags):
 
 @step("ctl region transfer-leader")
 def move_leader(turn):
-    transfer_leader(turn, some_region(turn))
+    transfer_leader(turn, some_region(turn), "--hold", "5s")
+
+
+@step("ctl region release", "ctl operation list", "ctl operation show", "ctl operation wait", "ctl operation cancel")
+def pin_and_release(turn):
+    source = turn.source
+    region = turn.rng.choice(source.ctl("region", "list")[1:])
+    transfer_leader(turn, region, "--pin", "--no-wait")
+    operation = source.call("ctl operation list", "--all")[0]["id"]
+    source.call("ctl operation wait", operation)
+
+    source.call("ctl operation cancel", operation)
+    require(source.call("ctl operation show", operation)["state"] == "succeeded", "a finished operation was cancelled")
+    require(source.call("ctl region show", region["id"])["held"] == "pinned", "the region is not pinned")
+    require(source.call("ctl region release", region["id"])["held"] is None, "the region is still held")
 
 
 @step()
 def move_pd(turn):
-    transfer_leader(turn, turn.source.ctl("region", "list")[0])
+    transfer_leader(turn, turn.source.ctl("region", "list")[0], "--hold", "0s")
 
 
 @step("ctl operator list", "ctl operator show", "ctl operator cancel")
 def cancel_operator(turn):
     region = turn.rng.choice(turn.source.ctl("region", "list")[1:])
-    transfer_leader(turn, region, "--no-wait")
+    transfer_leader(turn, region, "--no-wait", "--hold", "0s")
     operators = turn.source.call("ctl operator list", "--all", "--region", region["id"])
     if not operators:
         raise Setback("a new PD has forgotten the operator")

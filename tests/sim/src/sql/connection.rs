@@ -8,7 +8,10 @@ use catalog::{
     types::Format,
 };
 use gateway::{Gateway, config::Startup};
-use proto::KeyRange;
+use proto::{
+    KeyRange,
+    keyspace::{SQL_KEYSPACE, table_range},
+};
 use session::SqlNode;
 use session::{LocalSession, Step};
 
@@ -59,6 +62,15 @@ impl SqlClient {
     /// Returns the SQL layer (`Gateway`) of the node that this client connects to.
     pub fn gateway(&self) -> &Arc<Gateway> {
         self.sql_node.gateway()
+    }
+
+    /// Returns the key range of a table of the database `postgres`, as this client's node knows it.
+    pub fn table_range(&self, name: &str) -> impl Future<Output = Result<KeyRange, SqlError>> + Send {
+        let gateway = Arc::clone(self.gateway());
+        async move {
+            let catalog = gateway.database_catalog(catalog::database::FIRST).await?;
+            Ok(table_range(SQL_KEYSPACE, catalog.resolve(None, name)?.storage_id))
+        }
     }
 
     /// Returns the SQL service that the client connects to.

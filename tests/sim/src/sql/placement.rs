@@ -129,10 +129,10 @@ async fn find_violation(client: &mut SqlClient, cluster: Option<usize>) -> Resul
     let intents = client.connection()?.query("SELECT policy FROM intent ORDER BY subject").await?.rows;
     let intents = Vec::from_iter(intents.iter().map(|row| row[0] as usize));
     let default = POLICIES[cluster.unwrap_or(intents[CLUSTER])];
-    let mut expected = vec![(client.gateway().table_range("intent").await?, default)];
+    let mut expected = vec![(client.table_range("intent").await?, default)];
     for (table, intent) in intents[..TABLES].iter().enumerate() {
         let policy = if *intent == 0 { default } else { POLICIES[*intent] };
-        expected.push((client.gateway().table_range(&format!("placed{table}")).await?, policy));
+        expected.push((client.table_range(&format!("placed{table}")).await?, policy));
     }
     let most = expected.iter().map(|(_, policy)| policy.0).max().unwrap_or_default();
     let system = Policy(most, default.1, default.2);

@@ -99,7 +99,7 @@ impl Fixture {
 
     /// Returns the first key of a table's rows, and that of its indexes. Node 0 must know the table.
     pub async fn borders(&self, table: &str) -> [Bytes; 2] {
-        let rows = self.client(0).gateway().table_range(table).await.unwrap().start;
+        let rows = self.client(0).table_range(table).await.unwrap().start;
         let indexes = Bytes::from([&rows[..], &1_u32.to_be_bytes()].concat());
         [rows, indexes]
     }

@@ -1,6 +1,6 @@
 //! Running a cluster: its members, the placement of its regions, its health and its upgrades.
 
-mod admin_service;
+mod admin_api;
 mod cron;
 mod exact_times;
 mod health;

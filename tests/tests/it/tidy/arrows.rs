@@ -112,8 +112,16 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["kv", "pg", "catalog", "memory", "table", "interchange", "gateway", "session", "platform", "sql_port"],
     ),
     (
+        "admin",
+        &[
+            "proto", "kv", "pd", "node", "pg", "catalog", "table", "syntax", "scalar", "gateway", "ddl", "session",
+            "backup", "platform", "sql_port",
+        ],
+    ),
+    (
         "console_api",
         &[
+            "admin",
             "proto",
             "kv",
             "node",
@@ -156,6 +164,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "web-console",
             "sql_port",
             "flight",
+            "admin",
             "console_api",
         ],
     ),
@@ -180,7 +189,18 @@ const WALLS: &[(&str, &[&str], &str)] = &[
     ("pgwire", &["platform", "sql_port"], "only sql_port knows the PostgreSQL wire, and platform its channel binding"),
     (
         "tonic",
-        &["platform", "tools", "backup", "web-console", "sql_port", "flight", "server", "tests"],
+        &[
+            "platform",
+            "tools",
+            "backup",
+            "web-console",
+            "sql_port",
+            "flight",
+            "admin",
+            "console_api",
+            "server",
+            "tests",
+        ],
         "only the crates under server/ have sockets, and tests are clients",
     ),
     ("axum", &["console_api", "server", "cli"], "only the HTTP port and the demo's console serve HTTP"),

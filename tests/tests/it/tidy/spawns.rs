@@ -35,6 +35,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("raftstore/src/driver/planted_panics.rs", 1, "a test's process"),
     ("raftstore/src/driver/tasks.rs", 2, "the supervision itself"),
     ("raftstore/src/driver/time_slice.rs", 1, "a call"),
+    ("server/admin/src/backups.rs", 1, "a backup"),
     ("server/backup/src/cluster/mod.rs", 1, "a backup or a restore"),
     ("server/backup/src/scheduler.rs", 1, "the supervised task that it runs"),
     ("server/cli/src/start.rs", 1, "the process, whose main thread joins it"),

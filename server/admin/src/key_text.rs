@@ -1,10 +1,9 @@
-//! Formats region boundaries for `flaredb ctl`. Its caller is an administrator, who may see all keys.
+//! Formats region boundaries for an administrator, who may see all keys.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use catalog::{Table, TableDescriptor, error::SqlResult, store, user_types};
-use console_api::table_name;
+use catalog::{CatalogSnapshot, Table, TableDescriptor, database::FIRST, error::SqlResult, store, user_types};
 use gateway::Gateway;
 use proto::keyspace::{FIRST_USER_TABLE, PREFIX_LEN, SQL_KEYSPACE, split_table_prefix};
 use table::codec::key_text::{index_name, shown_border};
@@ -15,7 +14,7 @@ const NAMES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a text for each key, such as `account (1000)` or `start of account@account_owner_idx`. A key outside of the
 /// SQL keyspace is given in hexadecimal.
-pub(super) async fn describe_keys(gateway: &Gateway, keys: &[Bytes]) -> Vec<String> {
+pub(crate) async fn describe_keys(gateway: &Gateway, keys: &[Bytes]) -> Vec<String> {
     let cluster = gateway.known_catalog();
     let tables = timeout(NAMES_TIMEOUT, find_tables(gateway, keys)).await.ok().and_then(Result::ok).unwrap_or_default();
 
@@ -73,4 +72,13 @@ fn describe_table_key(table: &TableDescriptor, name: &str, key: &[u8]) -> String
 fn describe_unnamed_key(id: u64, rest: &[u8]) -> String {
     let kind = if id < FIRST_USER_TABLE { "system table" } else { "table id" };
     if rest.is_empty() { format!("start of {kind} {id}") } else { format!("{kind} {id} (0x{})", hex::encode(rest)) }
+}
+
+/// Returns a table's name for an administrator. It includes the name of any database but `postgres`.
+pub fn table_name(cluster: &CatalogSnapshot, database: u32, table: &TableDescriptor) -> String {
+    if database == FIRST {
+        return table.shown_name();
+    }
+    let database = cluster.database_by_id(database).map_or_else(|| database.to_string(), |found| found.name.clone());
+    format!("{database}.{}.{}", table.schema, table.name)
 }
