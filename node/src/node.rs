@@ -398,7 +398,8 @@ impl Node {
         store.load_quarantine().map_err(FoundingError::Engine)?;
         let load = Arc::new(LoadMeter::default());
         let sizes = Arc::new(RegionSizes::new(origin.rules.split_bytes));
-        let role = Arc::new(PdRole::new(origin, store.clone(), load.clone(), clock.clone(), pd.time().clone()));
+        let role =
+            Arc::new(PdRole::new(origin, store.clone(), load.clone(), clock.clone(), spawn.clone(), pd.time().clone()));
         pd.set_local(sender.store, sender.boot_id, role.clone());
 
         let regions = Arc::new(store.clone());

@@ -153,14 +153,14 @@ class Api:
         except self.error as error:
             return error.code().name, error.details()
 
-    def ask(self, name, **fields):
-        """Returns the answer of the first node that has one."""
+    def ask(self, name, also="OK", **fields):
+        """Returns the answer of the first node that has one, or has the status `also`."""
 
         def attempt():
             calls = (
                 self.call(n, name, self.request(name, **fields).SerializeToString()) for n in range(len(self.channels))
             )
-            return next(([answer] for code, answer in calls if code == "OK"), None)
+            return next(([answer] for code, answer in calls if code in ("OK", also)), None)
 
         return wait_for(name, 120, attempt)[0][0]
 
@@ -206,7 +206,7 @@ class Callers:
         self.codes[code] += 1
         self.successes[name] += code == "OK"
         # tonic answers INTERNAL to bytes that are no message, as gRPC prescribes.
-        if code in ("INTERNAL", "UNKNOWN", "DATA_LOSS") and not is_garbage:
+        if code in ("INTERNAL", "UNKNOWN", "DATA_LOSS") and not is_garbage and "this node stops" not in answer:
             self.faults.append(f"{name} {str(request)[:300]!r}: {code} {answer[:300]}")
 
 
@@ -225,7 +225,8 @@ def settle(api):
             store.state
             == store.DESCRIPTOR.fields_by_name["state"].enum_type.values_by_name["STORE_STATE_DRAINING"].number
         ):
-            api.ask("UndrainStore", store_id=store.id)
+            # A removal may have ended meanwhile.
+            api.ask("UndrainStore", also="FAILED_PRECONDITION", store_id=store.id)
     wait_for("all operations to end", 180, lambda: not api.ask("ListOperations", running_only=True).operations, every=1)
 
 

@@ -149,10 +149,10 @@ class Changers:
         stores = {int(peer.split("@s")[1]) for peer in region["peers"]}
         if kind == "move":
             source, target = chance.choice(sorted(stores)), chance.choice(sorted(self.stores - stores))
-            return kind, {region["id"]}, ["move", region["id"], "--from", source, "--to", target]
+            return kind, {region["id"]}, ["move", region["id"], "--from", source, "--to", target, "--hold=2s"]
         if kind == "transfer":
             target = chance.choice(sorted(stores - {region["leader_store"]}))
-            return kind, {region["id"]}, ["transfer-leader", region["id"], target]
+            return kind, {region["id"]}, ["transfer-leader", region["id"], target, "--hold=2s"]
         if len(regions) < FEWEST or (len(regions) < MOST and chance.random() < 0.5):
             return self.split(region)
         return self.merge(regions, region)

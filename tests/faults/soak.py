@@ -188,8 +188,14 @@ class RegionChanges:
                 self.chance.choice(sorted(stores)),
                 "--to",
                 self.chance.choice(sorted(self.stores - stores)),
+                "--hold=2s",
             ]
-        return ["transfer-leader", region["id"], self.chance.choice(sorted(stores - {region["leader_store"]}))]
+        return [
+            "transfer-leader",
+            "--hold=2s",
+            region["id"],
+            self.chance.choice(sorted(stores - {region["leader_store"]})),
+        ]
 
     def report(self, report):
         for verb in sorted({"split", "move", *self.tried}):

@@ -202,6 +202,11 @@ class FlareDB:
             time.sleep(0.1)
         raise SystemExit(f"FlareDB: node {n + 1} did not join within {READY_SECONDS} s")
 
+    def no_hold(self) -> list[str]:
+        """The flags with which PD may undo a move by hand. An older build holds none anyway."""
+        usage = subprocess.run(self.command(0, "ctl", "region", "move", "--help"), capture_output=True, text=True)
+        return ["--hold=0s"] if "--hold" in usage.stdout else []
+
     def lead(self, region: int, store: int) -> Json:
         """Transfers a region's leadership to a store.
 
@@ -210,7 +215,7 @@ class FlareDB:
         end = time.monotonic() + READY_SECONDS
         while True:
             try:
-                return self.ctl("region", "transfer-leader", str(region), str(store))
+                return self.ctl("region", "transfer-leader", str(region), str(store), *self.no_hold())
             except SystemExit:
                 if time.monotonic() > end:
                     raise

@@ -10,8 +10,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::{Either, select};
-use kv::{Clock, deadlock::Detector};
+use futures::{
+    channel::oneshot,
+    future::{Either, select},
+};
+use kv::{Clock, Spawn, deadlock::Detector};
 use parking_lot::{Mutex, RwLock};
 use pd::{CallOutcome, ClockReading, MetaError, Service, Settings};
 use proto::{
@@ -63,6 +66,7 @@ pub struct PdRole {
     origin: PdBootstrap,
     store: StoreHandle,
     clock: Arc<dyn Clock>,
+    spawn: Arc<dyn Spawn>,
     time: Arc<ClusterClock>,
     /// Watches who leads region 1, as this store's replica sees it. Shows no leader if the store has no such replica.
     leadership: watch::Receiver<Leadership>,
@@ -89,11 +93,23 @@ impl PdRole {
         store: StoreHandle,
         load: Arc<LoadMeter>,
         clock: Arc<dyn Clock>,
+        spawn: Arc<dyn Spawn>,
         time: Arc<ClusterClock>,
     ) -> Self {
         let leadership = store.watch(PD_REGION);
         let (running, deadlocks, other_pd_seen) = Default::default();
-        PdRole { origin, store, clock, time, leadership, running, deadlock_detector: deadlocks, load, other_pd_seen }
+        PdRole {
+            origin,
+            store,
+            clock,
+            spawn,
+            time,
+            leadership,
+            running,
+            deadlock_detector: deadlocks,
+            load,
+            other_pd_seen,
+        }
     }
 
     /// Whether this node is PD, as far as it knows.
@@ -274,6 +290,7 @@ impl PdRole {
         }
         let request = match request.body {
             Some(Body::ReportWaits(report)) => return self.detect_deadlocks(report),
+            Some(Body::Operations(_)) => return self.call_to_the_end(service, request).await,
             body => PdRequest { body, ..request },
         };
 
@@ -293,6 +310,18 @@ impl PdRole {
             // After a change or a timeout, evaluate the request again.
             let _ = select(std::pin::pin!(changes.changed()), self.clock.sleep(pause)).await;
         }
+    }
+
+    /// Serves a request on a task of its own. If it ended with its caller, PD could miss what it has written itself.
+    async fn call_to_the_end(&self, service: Arc<Service>, request: PdRequest) -> PdResponse {
+        let (sender, receiver) = oneshot::channel();
+        let now = now(&*self.clock);
+        self.spawn.spawn(Box::pin(async move {
+            let (CallOutcome::Done(response) | CallOutcome::Wait { otherwise: response, .. }) =
+                service.call(now, &request).await;
+            drop(sender.send(response));
+        }));
+        receiver.await.unwrap_or_else(|_| PdResponse { error: Some(self.not_pd_error()), ..PdResponse::default() })
     }
 
     /// Adds a store's row lock waits to the deadlock detector, and returns the deadlocks found. It does not confirm

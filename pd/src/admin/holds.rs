@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use proto::{
     KeyRange, RegionId, StoreId,
+    keyspace::{SQL_KEYSPACE, split_table_prefix, table_range},
     wire::{Hold, Refusal, RefusalCode},
 };
 
@@ -47,8 +48,19 @@ fn overlaps(hold: &Hold, range: &KeyRange) -> bool {
 }
 
 /// Returns the parts of `range` that lie outside of `hole`.
-pub(crate) fn subtract(range: KeyRange, hole: &KeyRange) -> Vec<KeyRange> {
+fn subtract(range: KeyRange, hole: &KeyRange) -> Vec<KeyRange> {
     range.cut_at([&hole.start, &hole.end]).into_iter().filter(|piece| !hole.covers(piece)).collect()
+}
+
+/// Returns the keys that the hold of a region covers. The last region also has the `unused` keys of all future tables,
+/// of which it holds at most the table in which it begins.
+pub(crate) fn held_keys(region: &KeyRange, unused: Option<&KeyRange>) -> Vec<KeyRange> {
+    let used = unused.map_or_else(|| vec![region.clone()], |unused| subtract(region.clone(), unused));
+    match split_table_prefix(&region.start) {
+        _ if !used.is_empty() => used,
+        Some((SQL_KEYSPACE, table, _)) => Vec::from_iter(region.intersect(&table_range(SQL_KEYSPACE, table))),
+        _ => vec![region.clone()],
+    }
 }
 
 impl Holds {
@@ -57,9 +69,9 @@ impl Holds {
         self.0.iter().map(|(number, hold)| (*number, Some(hold.clone()))).collect()
     }
 
-    /// Returns the newest hold on a key of `range`.
+    /// Returns the longest hold on a key of `range`.
     pub fn of(&self, range: &KeyRange) -> Option<&Hold> {
-        self.0.values().rev().find(|hold| overlaps(hold, range))
+        self.0.values().filter(|hold| overlaps(hold, range)).max_by_key(|hold| hold.expires_ms)
     }
 
     /// Returns the held regions, each with the store that shall lead it.

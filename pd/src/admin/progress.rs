@@ -87,8 +87,13 @@ impl Situation<'_> {
         let scheduling_view = SchedulingView::new(self.cluster, self.operators, self.rules, self.now);
         match request.kind.as_ref()? {
             Kind::TransferLeader(r) if !view.is_led_by(StoreId(r.to_store)) => {
-                let site = scheduling_view.site(StoreId(r.to_store))?;
-                (!site.takes_leaders()).then(|| format!("store {} is not up, is slow or stops", r.to_store))
+                let to = StoreId(r.to_store);
+                // Where all stores are slow, PD leaves the leaders alone.
+                let fit = placement::best_leader(&scheduling_view, view, &[to]);
+                let is_unfit =
+                    !scheduling_view.site(to)?.takes_leaders() || self.cluster.clock_bars_leader(view.id(), to);
+                (is_unfit && fit.is_some())
+                    .then(|| format!("store {} is not up, is slow, stops or has a wrong clock", to.0))
             }
             Kind::Move(r) if scheduling_view.may_hold(view, StoreId(r.from_store)) => {
                 let moved = |store: StoreId| if store.0 == r.from_store { StoreId(r.to_store) } else { store };
@@ -150,7 +155,9 @@ impl Situation<'_> {
 
         match request.kind.as_ref()? {
             // A merge that was rolled back has raised the version too.
-            Kind::Merge(_) if self.cluster.region(at_start.id).is_some() => None,
+            Kind::Merge(_) if let Some(source) = self.cluster.region(at_start.id) => {
+                (source.region.range != at_start.range).then(changed)
+            }
             Kind::Merge(merge) => {
                 let is_done = |id: &u64| {
                     self.operators.ended(OperatorId(*id)).is_some_and(|ended| ended.outcome == Outcome::Done)

@@ -127,7 +127,7 @@ fn split(scheduling_view: &SchedulingView<'_>, request: &SplitRegionRequest) -> 
             .cluster
             .region_of(&key)
             .ok_or_else(|| busy("no leader has reported the region of a key yet"))?;
-        if request.region_id != 0 && view.id().0 != request.region_id {
+        if request.region_id != 0 && view.id().0 != request.region_id && view.region.range.start != key {
             region(scheduling_view, request.region_id)?;
             return Err(refused(format!(
                 "key {} lies in region {}, not {}",

@@ -1,11 +1,11 @@
 //! Drives the operations of administrators ([`crate::admin`]): stores them and their holds, and takes their steps.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
 use proto::{
-    RegionId, StoreId,
+    KeyRange, RegionId, StoreId,
     version::Feature,
     wire::{
         Hold, Operation, OperationsRequest, OperationsResponse, Refusal, RefusalCode, StoreChange, StoreChangeRequest,
@@ -77,7 +77,7 @@ fn load_records<M: Message + Default>(
 pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>) -> Result<Operations, MetaError> {
     let mut operations = Operations::default();
     for (_, operation) in load_records(durable, keys::operation)? {
-        operations.put(operation);
+        operations.put(Operation { attempts: 0, blocked_since_ms: None, ..operation });
     }
     Ok(operations)
 }
@@ -89,19 +89,6 @@ pub(super) fn load_holds(durable: &BTreeMap<Bytes, Bytes>) -> Result<Vec<HoldCha
 
 fn hold_writes(changes: &[HoldChange]) -> impl Iterator<Item = MetaWrite> {
     changes.iter().map(|(number, hold)| (keys::hold(*number), hold.as_ref().map(|hold| hold.encode_to_vec().into())))
-}
-
-/// Fails the service if it is dropped while it is armed. A write whose caller has left may still be applied, and the
-/// next service reads what has become of it.
-struct UnfinishedWrite<'a>(Option<&'a Service>);
-
-impl Drop for UnfinishedWrite<'_> {
-    fn drop(&mut self) {
-        if let Some(service) = self.0 {
-            service.failed.store(true, Ordering::Release);
-            service.notify_change();
-        }
-    }
 }
 
 fn operation_write(operation: &Operation) -> MetaWrite {
@@ -149,10 +136,8 @@ impl State {
 
         let mut changes = self.cluster.holds().release(range);
         if hold_ms > 0 {
-            // The last region also has the keys of all future tables. It is held whole only if it has no others.
-            let used = operation.unused_keys.clone().map(|unused| holds::subtract(range.clone(), &unused.into()));
-            let ranges = used.filter(|used| !used.is_empty()).unwrap_or_else(|| vec![range.clone()]);
-            let ranges = ranges.iter().map(Into::into).collect();
+            let unused = operation.unused_keys.clone().map(KeyRange::from);
+            let ranges = holds::held_keys(range, unused.as_ref()).iter().map(Into::into).collect();
             let hold =
                 Hold { ranges, expires_ms: now_ms.saturating_add(hold_ms).max(earlier.expires_ms), leader_store };
             changes.push((operation.sequence, Some(hold)));
@@ -162,6 +147,7 @@ impl State {
 }
 
 impl Service {
+    /// The future must not be dropped: a write would then be missing from memory.
     pub(super) async fn operations(
         &self,
         now: ClockReading,
@@ -224,10 +210,11 @@ impl Service {
         }
 
         let _writer = self.write_lock.lock().await;
-        let mut unfinished = UnfinishedWrite(Some(self));
-        let written = self.write(writes).await;
-        unfinished.0 = None;
-        written
+        // The next service may have read the records already, in the same term.
+        if self.has_failed() {
+            return Err(MetaError::Unknown("the service has ended".to_owned()));
+        }
+        self.write(writes).await
     }
 
     /// Stores what is only in memory, once the cluster version allows that.

@@ -31,7 +31,7 @@ const DEFAULT_HOLD: Duration = Duration::from_secs(3600);
 /// A replica that has passed the comparison's log entry by a snapshot never answers.
 const DEFAULT_VERIFY_WAIT: Duration = Duration::from_secs(300);
 /// How long a move waits for the catalog, which may be in trouble itself.
-const CATALOG_PATIENCE: Duration = Duration::from_secs(1);
+const CATALOG_PATIENCE: Duration = Duration::from_secs(3);
 /// The longest round of a comparison of replicas, and the pause after it.
 const VERIFY_ROUND: Duration = Duration::from_secs(2);
 const VERIFY_PAUSE: Duration = Duration::from_millis(100);

@@ -10,7 +10,10 @@ mod environment;
 use std::{path::Path, sync::Arc};
 
 use anyhow::Context;
-use catalog::{CatalogSnapshot, configuration::login::RULES_PARAMETER};
+use catalog::{
+    CatalogSnapshot,
+    configuration::login::{RULES_PARAMETER, rules::Method},
+};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use session::SqlNode;
 
@@ -18,6 +21,9 @@ pub use self::environment::Environment;
 
 /// The login rules during the first start. The name in them keeps them apart from any that a user would set.
 const UNFINISHED_RULES: &str = "host all unfinished_first_start_of_container all reject";
+
+const TRUST_WARNING: &str =
+    "a login rule admits clients without a password: to end that, set a password and run ALTER SYSTEM RESET hba";
 
 /// The folder whose scripts the image `postgres` runs at its first start.
 const INIT_SCRIPTS: &str = "/docker-entrypoint-initdb.d";
@@ -28,10 +34,17 @@ pub(crate) async fn set_up(sql_node: &Arc<SqlNode>, environment: &Environment) -
     let catalog = gateway.known_catalog();
     if !gateway.awaits_first_password() && !is_unfinished(&catalog)? {
         tracing::info!("the data directory has its logins, so the variables POSTGRES_… have no effect");
+        let rules = catalog.configuration().login_rules().ok().flatten().unwrap_or_default();
+        if rules.iter().any(|rule| rule.method == Method::Trust) {
+            tracing::warn!("{TRUST_WARNING}");
+        }
         return Ok(());
     }
 
     environment.check_allows_login()?;
+    if environment.trusts_everybody {
+        tracing::warn!("{TRUST_WARNING}");
+    }
     if environment.has_initdb_arguments {
         tracing::warn!("POSTGRES_INITDB_ARGS is ignored: the encoding is UTF-8, and --locale sets the locale");
     }

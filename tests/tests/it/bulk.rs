@@ -204,7 +204,7 @@ async fn blocks_follow_a_leadership_transfer() {
             if crate::metrics::scrape(other).await?["flaredb_column_block_bytes"] < 6e5 {
                 let store = stores.as_array().into_iter().flatten().find(|store| store["address"] == *other.address());
                 let store = store.map(|store| store["id"].to_string()).unwrap_or_default();
-                node.ctl(&["region", "transfer-leader", &regions[0]["id"].to_string(), &store])?;
+                node.ctl(&["region", "transfer-leader", "--hold=0s", &regions[0]["id"].to_string(), &store])?;
                 anyhow::bail!("store {store} has no block");
             }
         }

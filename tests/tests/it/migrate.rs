@@ -319,6 +319,16 @@ async fn only_a_deliberate_abort_of_each_migration_opens_the_source() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_that_was_stopped_by_hand_moves_through_a_string_for_failover() {
+    const FROM: (&str, &str) = ("shop", "postgres target_session_attrs=read-write");
+
+    let stop_writes = "ALTER DATABASE shop SET default_transaction_read_only = on";
+    let servers = Servers::start(&["CREATE DATABASE shop", stop_writes]).await;
+    servers.migrate(FROM, "--cut-over", true, &["make the copy read-only", "is complete"]);
+    servers.migrate(FROM, "--abort", true, &["is read-only, as before the cut-over"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_report_names_what_would_differ() {
     const FROM: (&str, &str) = ("shop", "postgres");
     const ORDER: &str = "so may its order under the collation C";

@@ -165,7 +165,7 @@ async fn swaps_count_exactly_and_scans_go_on_through_a_split_and_a_kill() {
     // The counter's key is in the left half of the split, which kept the region id. Kill that region's leader.
     let victim = store_of(node, &cluster.nodes()[2]).expect("it is there").to_string();
     node.ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
-    node.ctl(&["region", "transfer-leader", &id, &victim]).expect("moves");
+    node.ctl(&["region", "transfer-leader", "--hold=0s", &id, &victim]).expect("moves");
 
     let increments = tokio::spawn(async move {
         all_increment(&clients, &mut total).await;

@@ -52,7 +52,7 @@ async fn lead_elsewhere(cluster: &Cluster) -> Result<(usize, usize)> {
     for region in regions.as_array().context("regions")? {
         let id = region["id"].to_string();
         if id != "1" && region["leader_store"] != store {
-            node.ctl(&["region", "transfer-leader", &id, &store.to_string()])?;
+            node.ctl(&["region", "transfer-leader", "--hold=0s", &id, &store.to_string()])?;
         }
     }
     Ok((leader, reader))

@@ -116,7 +116,7 @@ async fn transfer_leaders(target: &Node) {
     wait::until("the new leader has the graphs", LIMIT, || async {
         let store = store_id(target)?;
         for region in regions(target)? {
-            target.ctl(&["region", "transfer-leader", &region, &store]).ok();
+            target.ctl(&["region", "transfer-leader", "--hold=0s", &region, &store]).ok();
         }
         ensure!(graph_bytes(target).await? > GRAPH_BYTES, "store {store} has too few");
         Ok(())
@@ -133,7 +133,7 @@ async fn move_replicas(source: &Node, target: &Node) {
         let is_moved = |region: &&serde_json::Value| region["peers"].to_string().contains(&format!("@s{to}\""));
         let mut unmoved = listed.as_array().into_iter().flatten().filter(|region| !is_moved(region));
         let Some(region) = unmoved.next().map(|region| region["id"].to_string()) else { return Ok(()) };
-        source.ctl(&["region", "move", &region, "--from", &from, "--to", &to])?;
+        source.ctl(&["region", "move", "--hold=0s", &region, "--from", &from, "--to", &to])?;
         anyhow::bail!("region {region} is moving")
     })
     .await;

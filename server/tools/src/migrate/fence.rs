@@ -66,6 +66,11 @@ const ROLES: &str = "
 /// The values of [`READ_ONLY`] in the database from before any fence, by role. The empty name stands for all roles.
 type FormerValues = BTreeMap<String, Option<String>>;
 
+/// Returns whether the value of a Boolean setting is true.
+pub(super) fn is_on(value: &str) -> bool {
+    ["on", "true", "yes", "1"].contains(&value.to_lowercase().as_str())
+}
+
 fn role_of(key: &str) -> Option<&str> {
     Some(key).filter(|key| !key.is_empty())
 }
@@ -101,7 +106,7 @@ async fn exempt_roles(source: &SourceDatabase, stored: &StoredSettings) -> anyho
         let role: &str = row.try_get(0)?;
         let own =
             [true, false].into_iter().find_map(|in_database| stored.of(Some(role), in_database).remove(READ_ONLY));
-        if own.is_some_and(|value| !["on", "true", "yes", "1"].contains(&value.to_lowercase().as_str())) {
+        if own.is_some_and(|value| !is_on(&value)) {
             roles.push((role.to_owned(), row.try_get(1)?));
         }
     }
@@ -131,6 +136,7 @@ pub(super) async fn login_problem(source: &SourceDatabase) -> anyhow::Result<Opt
     }
 
     let mut connection = source.connection.clone();
+    connection.remove("target_session_attrs");
     connection.set("options", format!("{} -c {READ_ONLY}=on", connection.get("options").unwrap_or_default()));
     let Err(error) = connection.connect().await else { return Ok(None) };
     let code = error.downcast_ref::<tokio_postgres::Error>().and_then(tokio_postgres::Error::code);
@@ -259,7 +265,15 @@ impl<'a> Fence<'a> {
         if !fences(self.source).await?.is_empty() {
             return print_removal(self.source).await;
         }
-        println!("The source's \"{}\" takes writes again.", self.source.database);
+
+        let database = &self.source.database;
+        let restored = StoredSettings::read(&self.source.client, database).await?.of(None, true);
+        if restored.get(READ_ONLY).is_some_and(|value| is_on(value)) {
+            let reset = format!("ALTER {} RESET {READ_ONLY}", subject_in(database, None));
+            println!("The source's \"{database}\" is read-only, as before the cut-over. This opens it: {reset};");
+        } else {
+            println!("The source's \"{database}\" takes writes again.");
+        }
 
         // A session keeps the setting with which it began.
         let staying = self.end_sessions().await?;

@@ -129,6 +129,11 @@ fn source_connection(dsn: &str, is_wanted: impl Fn(&str) -> bool) -> anyhow::Res
     if connection.get("hostaddr").is_none() {
         set_default(&mut connection, "host", "localhost");
     }
+    // Behind a fence the primary would look like a standby.
+    if connection.get("target_session_attrs") == Some("read-write") {
+        let options = format!("{} -c {}=off", connection.get("options").unwrap_or_default(), super::fence::READ_ONLY);
+        connection.set("options", options.trim());
+    }
     Ok(connection)
 }
 

@@ -240,11 +240,17 @@ impl SettingChanges {
         name_all("The cluster keeps these settings of its own", self.kept.iter())
     }
 
-    /// Names the settings that only the cluster has.
+    /// Names the settings that only the cluster has, and those that make it read-only.
     pub fn remarks(&self) -> Vec<String> {
         let removals = self.changes.iter().filter(|change| change.value.is_none());
         let removed = name_all("These settings of the cluster are removed, because the source lacks them", removals);
-        removed.into_iter().chain(self.kept_remark()).collect()
+
+        let closes = |change: &&SettingChange| {
+            change.name == fence::READ_ONLY && change.value.as_deref().is_some_and(fence::is_on)
+        };
+        let heading = "These make the copy read-only too. If they only served to stop the source's writes, reset them in the cluster";
+        let read_only = name_all(heading, self.changes.iter().filter(closes));
+        removed.into_iter().chain(read_only).chain(self.kept_remark()).collect()
     }
 
     /// Makes the changes in a migration that has begun, and prints them. A refusal is only a warning: the report may

@@ -139,7 +139,7 @@ def add_and_remove_node(turn):
         # PD may already have given the fourth store a replica of it.
         stores = {source.store(node) for node in range(n + 1)}
         target = max(stores.difference(voters(region)), default=store)
-        source.call("ctl region move", region["id"], "--from", min(voters(region)), "--to", target)
+        source.call("ctl region move", region["id"], "--from", min(voters(region)), "--to", target, "--hold=5s")
 
     insist("a replica moves", move_replica)
     yield

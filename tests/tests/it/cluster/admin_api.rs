@@ -141,6 +141,7 @@ async fn a_move_is_held_and_remembered_after_the_loss_of_pd() {
     let border = key("item", &["1000"]);
     insist(|| async { admin_of(node).split_region(split(vec![border.clone()])).await }).await.unwrap();
     let find = api::GetRegionRequest { region_id: 0, key: Some(border.clone()) };
+    let attempts = std::cell::Cell::new(0);
     let moved = wait::until("a replica is moved", READY_LIMIT, || async {
         let region = admin_of(node).get_region(find.clone()).await?.into_inner();
         let stores = admin_of(node).list_stores(api::ListStoresRequest {}).await?.into_inner().stores;
@@ -149,7 +150,7 @@ async fn a_move_is_held_and_remembered_after_the_loss_of_pd() {
             key: Some(border.clone()),
             from_store_id: region.replicas[0].store_id,
             to_store_id: stores.iter().find(is_free).map_or(0, |store| store.id),
-            request_id: "move".to_owned(),
+            request_id: format!("move-{}", attempts.replace(attempts.get() + 1)),
             ..Default::default()
         };
         admin_of(node).move_replica(request.clone()).await?;

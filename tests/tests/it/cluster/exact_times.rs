@@ -19,7 +19,7 @@ async fn a_time_has_the_commits_before_it_and_no_others_while_pd_moves() {
 
     let mut times = Vec::new();
     for store in ["1", "2", "3", "1"] {
-        node.ctl(&["region", "transfer-leader", "1", store]).unwrap();
+        node.ctl(&["region", "transfer-leader", "--hold=0s", "1", store]).unwrap();
         for _ in 0..ROWS_PER_MOVE {
             rows(&session, &format!("INSERT INTO t VALUES ({})", times.len())).await;
             times.push(rows(&session, "SELECT now()").await);

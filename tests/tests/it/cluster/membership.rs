@@ -176,8 +176,8 @@ async fn a_node_joins_while_pd_is_on_no_founder() {
 
     wait::until("the second node is PD", READY_LIMIT, || async {
         // PD may add the replica by itself first.
-        drop(founder.ctl(&["region", "move", "1", "--from", "1", "--to", &store]));
-        founder.ctl(&["region", "transfer-leader", "1", &store])
+        drop(founder.ctl(&["region", "move", "--hold=0s", "1", "--from", "1", "--to", &store]));
+        founder.ctl(&["region", "transfer-leader", "--hold=0s", "1", &store])
     })
     .await;
 

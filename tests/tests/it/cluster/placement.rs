@@ -158,9 +158,10 @@ async fn regions_are_split_and_led_by_hand() {
     node.ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
     for store in ["1", "2", "3"] {
         // On a busy machine a peer may briefly appear unresponsive, and the transfer is then refused.
-        let output =
-            wait::until("it is moved", CHANGE_LIMIT, || async { node.ctl(&["region", "transfer-leader", &id, store]) })
-                .await;
+        let output = wait::until("it is moved", CHANGE_LIMIT, || async {
+            node.ctl(&["region", "transfer-leader", "--hold=0s", &id, store])
+        })
+        .await;
         assert_eq!(output["leader_store"].to_string(), store);
     }
 
@@ -310,9 +311,9 @@ async fn a_new_pd_is_waited_for() {
     node.ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
     // Each round moves PD's leadership, so the next request reaches a PD leader that has had no heartbeats yet.
     for store in ["1", "2", "3", "1", "2"] {
-        node.ctl(&["region", "transfer-leader", "1", store]).expect("moves");
+        node.ctl(&["region", "transfer-leader", "--hold=0s", "1", store]).expect("moves");
         node.ctl(&["region", "show", "3"]).expect("is known");
-        node.ctl(&["region", "transfer-leader", "2", store]).expect("moves");
+        node.ctl(&["region", "transfer-leader", "--hold=0s", "2", store]).expect("moves");
     }
 }
 

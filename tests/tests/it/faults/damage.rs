@@ -138,7 +138,7 @@ async fn a_bad_block_is_read_from_another_replica() {
             stores.as_array().and_then(|all| all.iter().find(is_victim)).context("the store")?["id"].to_string();
         for region in reader.ctl(&["region", "list", "--table", "t"])?.as_array().context("regions")? {
             // The transfer is refused once the replica waits for its repair.
-            let _ = reader.ctl(&["region", "transfer-leader", &region["id"].to_string(), &store]);
+            let _ = reader.ctl(&["region", "transfer-leader", "--hold=0s", &region["id"].to_string(), &store]);
         }
         assert_eq!(rows(&client, "SELECT count(*), sum(length(pad)) FROM t").await, "5000|320000");
         ensure!(victim.log().contains("checksum mismatch"));

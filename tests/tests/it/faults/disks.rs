@@ -199,7 +199,7 @@ async fn a_store_whose_disk_is_full_hands_over_and_says_so() {
     wait::until("PD is on the small disk", SETTLED_LIMIT, || async {
         let node = &cluster.nodes()[0];
         let id = store(&node.ctl(&["store", "list"])?, &node.address())?["id"].to_string();
-        node.ctl(&["region", "transfer-leader", "1", &id]).map(drop)
+        node.ctl(&["region", "transfer-leader", "--hold=0s", "1", &id]).map(drop)
     })
     .await;
 
@@ -217,7 +217,7 @@ async fn a_store_whose_disk_is_full_hands_over_and_says_so() {
         let node = &cluster.nodes()[0];
         let store = store(&node.ctl(&["store", "list"])?, &node.address())?;
         ensure!(store["state"] == "up", "it is {}", store["state"]);
-        node.ctl(&["region", "transfer-leader", "1", &store["id"].to_string()]).map(drop)
+        node.ctl(&["region", "transfer-leader", "--hold=0s", "1", &store["id"].to_string()]).map(drop)
     })
     .await;
 }

@@ -109,7 +109,7 @@ async fn a_replica_that_differs_answers_no_read_and_without_a_majority_none_does
     let region = cluster.nodes()[0].ctl(&["region", "show", "--key", &key]).expect("it is led")["id"].to_string();
     wait_for_differences(&cluster, &region, 1).await;
     rot_while_stopped(&mut cluster, 2, 0).await;
-    let _ = cluster.nodes()[0].ctl(&["region", "transfer-leader", &region, &store_of(&cluster, 2)]);
+    let _ = cluster.nodes()[0].ctl(&["region", "transfer-leader", "--hold=0s", &region, &store_of(&cluster, 2)]);
     let at_rotten_store = wait::until("the node serves", LIMIT, || cluster.nodes()[2].connect()).await;
     assert_eq!(rows(&at_rotten_store, COUNT).await, "2000");
 

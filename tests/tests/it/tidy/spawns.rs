@@ -30,6 +30,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("node/src/node.rs", 1, "a handover"),
     ("node/src/operator_steps.rs", 1, "a step"),
     ("node/src/pd/client.rs", 2, "a request, or the queued requests for timestamps"),
+    ("node/src/pd/role.rs", 1, "a request"),
     ("node/src/warm_up.rs", 1, "a transfer of a leader"),
     ("raftstore/src/driver/maintenance.rs", 1, "a compaction"),
     ("raftstore/src/driver/planted_panics.rs", 1, "a test's process"),
