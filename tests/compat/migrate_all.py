@@ -87,6 +87,10 @@ CLUSTER_QUERIES = [
     "SELECT replicas, constraints, leader_preference FROM flaredb.placement WHERE scope = 'cluster'",
     "SELECT jobname, schedule, command, database, active FROM cron.job",
 ]
+# What PostGIS itself adds to a dump, except in the builds in which `spatial_ref_sys` is a view.
+EMPTY_REFERENCE_SYSTEMS = (
+    r"COPY public\.spatial_ref_sys .*\n\\\.\n|GRANT SELECT ON TABLE public\.spatial_ref_sys TO PUBLIC;\n"
+)
 # Enough for several pages of a listing, and for several requests that write.
 PAIRS = {b"\0\xff": b"", b"plain": b"value", **{b"large%d" % n: bytes([n]) * (1 << 20) for n in range(9)}}
 
@@ -112,7 +116,8 @@ class Cluster(SecuredFlareDB):
     def dump(self, database):
         """The lines of a dump, sorted because the order of rows and of some objects is not fixed."""
         command = [reference_bin() / "pg_dump", "--restrict-key=same", self.conninfo(database)]
-        return sorted(line for line in subprocess.check_output(command, text=True).splitlines() if line[:2] != "--")
+        text = re.sub(EMPTY_REFERENCE_SYSTEMS, "", subprocess.check_output(command, text=True))
+        return sorted(line for line in text.splitlines() if line and line[:2] != "--")
 
     def kv(self, method, request):
         identity = ["--cert", self.certs / "node.crt", "--key", self.certs / "node.key"]
