@@ -20,7 +20,7 @@ import tempfile
 import time
 
 from tests.harness import pgbench
-from tests.harness.servers import FlareDB, Postgres
+from tests.harness.servers import FlareDB, Postgres, reference_bin
 
 SLOWDOWN_AT_MOST = 0.15
 TIME_AT_MOST = 2.0
@@ -126,8 +126,8 @@ def peer_seconds(folder, scale):
         pgbench.initialise(postgres, scale)
         pgbench.execute(postgres, "CREATE DATABASE restored", "CHECKPOINT")
         # pg_dump runs in parallel only with the directory format, which compresses as -Fc does.
-        dump = timed(["pg_dump", *where(postgres), "-Fd", "-j2", "-f", folder / "dump", "postgres"])
-        return dump, timed(["pg_restore", *where(postgres), "-j2", "-d", "restored", folder / "dump"])
+        dump = timed([reference_bin() / "pg_dump", *where(postgres), "-Fd", "-j2", "-f", folder / "dump", "postgres"])
+        return dump, timed([reference_bin() / "pg_restore", *where(postgres), "-j2", "-d", "restored", folder / "dump"])
 
 
 def measure(folder, options):
