@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   ctl       ── remote ── admin gRPC ──► a node      prints through output, as a table or as JSON
-//!   workload  ── PostgreSQL wire ───────► a node      records histories, which `history` checks; runs TPC-C
+//!   workload  ── PostgreSQL wire ───────► a node      records histories, which `isolation_checker` checks; runs TPC-C
 //!   migrate   ── postgres_client ───────► both        moves a database from PostgreSQL into a cluster
 //!   cert      ── files                                makes the certificates of a cluster
 //!   fork      ── files                                gives the copy of a data directory a cluster of its own

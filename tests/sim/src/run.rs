@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use history::Level;
+use isolation_checker::Level;
 
 #[cfg(feature = "sql")]
 use crate::sql::{

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use futures::future::join_all;
-use history::{Level, Outcome, Transaction};
+use isolation_checker::{Level, Outcome, Transaction};
 use kv::Clock;
 use platform::clock::{SystemClock, Tasks};
 use raftstore::{Instant, MonotonicClock};

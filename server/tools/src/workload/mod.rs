@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   run ──► sessions ──► any of the servers of --dsn ──► notes ──► --history FILE ──► check
-//!           loads::*     PostgreSQL as well               history::Transaction        history::check
+//!           loads::*     PostgreSQL as well               Transaction                 isolation_checker
 //! ```
 //!
 //! `loads` defines the transactions, `session` determines their outcomes, and `driver` fails over to another server
@@ -20,7 +20,7 @@ use std::{fs, path::PathBuf, time::Duration};
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand, ValueEnum};
-use history::{Guarantee, History, Level, Verdict, Workload};
+use isolation_checker::{Guarantee, History, Level, Verdict, Workload};
 
 use self::{driver::Driver, recorder::HistoryRecorder};
 use crate::units::{DAY, duration_or_seconds};
@@ -194,8 +194,8 @@ async fn run_workload(options: &RunOptions) -> anyhow::Result<()> {
     let level = options.isolation.unwrap_or_else(|| options.name.default_isolation()).level();
     let drive = Driver::new(&options.servers.dsns, options.servers.timeout)?;
 
-    let header = history::Header {
-        format: history::FORMAT,
+    let header = isolation_checker::Header {
+        format: isolation_checker::FORMAT,
         workload: options.name.workload(),
         level,
         accounts: load.accounts(),
@@ -220,7 +220,7 @@ async fn run_workload(options: &RunOptions) -> anyhow::Result<()> {
     result?;
 
     match recorded {
-        Some(history) => report_verdict(&history::check(&history, default_guarantee(level))?),
+        Some(history) => report_verdict(&isolation_checker::check(&history, default_guarantee(level))?),
         None => Ok(()),
     }
 }
@@ -241,7 +241,7 @@ fn check_file(options: &CheckOptions) -> anyhow::Result<()> {
         ensure!(workload_name.workload() == is, "{} is a history of {is:?}", file.display());
     }
     let promise = options.level.map_or_else(|| default_guarantee(history.header.level), Guarantee::plain);
-    report_verdict(&history::check(&history, promise)?)
+    report_verdict(&isolation_checker::check(&history, promise)?)
 }
 
 fn report_verdict(verdict: &Verdict) -> anyhow::Result<()> {

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::Context;
-use history::{Header, History, Outcome, Transaction};
+use isolation_checker::{Header, History, Outcome, Transaction};
 use parking_lot::Mutex;
 
 /// Running counts of a workload's outcomes and errors.

@@ -5,7 +5,7 @@ use std::{collections::HashMap, pin::pin};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use futures::SinkExt;
-use history::{Level, Operation, Outcome};
+use isolation_checker::{Level, Operation, Outcome};
 use parking_lot::Mutex;
 use platform::clock::Tasks;
 use tokio_postgres::{Client, Config, Error, NoTls, Row, Statement, types::ToSql};

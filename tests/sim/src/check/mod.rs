@@ -1,4 +1,4 @@
-//! The simulator's own checkers, in addition to those of the crate `history`. Their tests feed them hand-made faulty
+//! The simulator's own checkers, in addition to those of the crate `isolation_checker`. Their tests feed them hand-made faulty
 //! histories.
 
 pub mod cleared;

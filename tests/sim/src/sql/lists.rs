@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::error::SqlError;
-use history::{FORMAT, Guarantee, Header, History, Level, Operation, Outcome, Transaction};
+use isolation_checker::{FORMAT, Guarantee, Header, History, Level, Operation, Outcome, Transaction};
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -236,8 +236,13 @@ impl<const IS_SERIALIZABLE: bool> SessionActions for Lists<IS_SERIALIZABLE> {
 
         let transactions = self.state.lock().transactions.clone();
         world.count("transactions judged", transactions.len() as u64);
-        let header = Header { format: FORMAT, workload: history::Workload::Append, level: Self::LEVEL, accounts: None };
-        Ok(match history::check(&History { header, transactions }, Guarantee::in_real_time(Self::LEVEL)) {
+        let header = Header {
+            format: FORMAT,
+            workload: isolation_checker::Workload::Append,
+            level: Self::LEVEL,
+            accounts: None,
+        };
+        Ok(match isolation_checker::check(&History { header, transactions }, Guarantee::in_real_time(Self::LEVEL)) {
             Ok(verdict) if verdict.is_valid() => Ok(()),
             Ok(verdict) => Err(verdict.to_string()),
             Err(malformed) => Err(malformed.to_string()),

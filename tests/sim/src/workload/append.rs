@@ -17,7 +17,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use history::{FORMAT, Guarantee, Header, History, Level, Operation, Outcome, Transaction};
+use isolation_checker::{FORMAT, Guarantee, Header, History, Level, Operation, Outcome, Transaction};
 use kv::{Client, CommitOptions, CommitTsFloor, Error, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use parking_lot::Mutex;
 use proto::{KeyRange, keyspace};
@@ -336,8 +336,9 @@ impl Append {
     fn check_history(&self, world: &World) -> Result<(), String> {
         let transactions = self.state.lock().transactions.clone();
         world.count("transactions judged", transactions.len() as u64);
-        let header = Header { format: FORMAT, workload: history::Workload::Append, level: self.level, accounts: None };
-        let verdict = history::check(&History { header, transactions }, Guarantee::in_real_time(self.level));
+        let header =
+            Header { format: FORMAT, workload: isolation_checker::Workload::Append, level: self.level, accounts: None };
+        let verdict = isolation_checker::check(&History { header, transactions }, Guarantee::in_real_time(self.level));
         match verdict {
             Ok(verdict) if verdict.is_valid() => Ok(()),
             Ok(verdict) => Err(verdict.to_string()),

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use history::linearizable::{
+use isolation_checker::linearizable::{
     Action, Operation, {self},
 };
 use parking_lot::Mutex;

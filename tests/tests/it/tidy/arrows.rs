@@ -86,9 +86,9 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("cron", &["kv", "pg", "catalog", "gateway", "session"]),
     ("backup", &["proto", "kv", "pg", "catalog", "table", "interchange", "gateway", "platform", "tools"]),
     ("hnsw", &["proto", "kv", "pg", "table"]),
-    ("history", &[]),
+    ("isolation_checker", &[]),
     ("platform", &["proto", "raftstore", "kv", "node"]),
-    ("tools", &["proto", "raftstore", "kv", "pd", "node", "history", "platform", "scram"]),
+    ("tools", &["proto", "raftstore", "kv", "pd", "node", "isolation_checker", "platform", "scram"]),
     ("web-console", &["proto"]),
     (
         "sql_port",
@@ -173,8 +173,8 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["proto", "kv", "pg", "catalog", "syntax", "gateway", "backup", "platform", "tools", "console_api", "server"],
     ),
     ("scripts", &["proto", "gateway", "server", "tests"]),
-    ("sim", &["proto", "raftstore", "kv", "pd", "node", "catalog", "table", "gateway", "session", "history"]),
-    ("tests", &["proto", "raftstore", "kv", "pd", "node", "history", "platform", "sim"]),
+    ("sim", &["proto", "raftstore", "kv", "pd", "node", "catalog", "table", "gateway", "session", "isolation_checker"]),
+    ("tests", &["proto", "raftstore", "kv", "pd", "node", "isolation_checker", "platform", "sim"]),
 ];
 
 /// External crates that only the listed crates may link, with the reason.

@@ -7,7 +7,7 @@ use super::none;
 /// The folders and files that must be pure state machines, without I/O. Separate driver code does their I/O.
 const PURE: &[&str] = &[
     "proto/src/",
-    "history/src/",
+    "isolation_checker/src/",
     "raftstore/src/apply/cost.rs",
     "raftstore/src/apply/router.rs",
     "raftstore/src/region/",

@@ -4,7 +4,7 @@
 //! read one list and append to another, which is usually in a different region.
 
 use async_trait::async_trait;
-use history::Operation;
+use isolation_checker::Operation;
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;

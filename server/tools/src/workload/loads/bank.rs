@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
-use history::{Accounts, Operation, Transfer};
+use isolation_checker::{Accounts, Operation, Transfer};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;

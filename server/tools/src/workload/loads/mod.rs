@@ -8,7 +8,7 @@ mod unique;
 mod write_skew;
 
 use async_trait::async_trait;
-use history::Accounts;
+use isolation_checker::Accounts;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
-use history::Operation;
+use isolation_checker::Operation;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;

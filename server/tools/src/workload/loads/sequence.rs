@@ -1,7 +1,7 @@
 //! The sequence workload: `nextval` on a sequence with a cache, in transactions that commit or roll back.
 
 use async_trait::async_trait;
-use history::Operation;
+use isolation_checker::Operation;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;

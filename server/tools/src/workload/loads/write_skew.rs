@@ -1,7 +1,7 @@
 //! The write-skew workload: in each pair, a member goes off call only after reading that the other one is on call.
 
 use async_trait::async_trait;
-use history::Operation;
+use isolation_checker::Operation;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;

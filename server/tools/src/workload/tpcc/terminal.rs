@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use history::Outcome;
+use isolation_checker::Outcome;
 use kv::Clock;
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
