@@ -12,7 +12,7 @@ use proto::{
 use super::{
     Client, Route, ScanOptions, Txn,
     backoff::Backoff,
-    commit::MAX_REQUEST_BYTES,
+    commit::driver::MAX_REQUEST_BYTES,
     locks::resolver::LockResolveState,
     read::{follower_read::ReadSource, unexpected_key_error, unexpected_response_error},
 };

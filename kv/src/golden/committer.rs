@@ -12,7 +12,7 @@ use proto::{
 use super::{Outcome, key, next, rest};
 use crate::{
     Error,
-    client::commit::committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState},
+    client::commit::committer::{Committer, Effect, Event, MutationRange, Protocol, Protocols, RetryState},
 };
 
 /// The script's state: the committer of one transaction.
@@ -26,11 +26,11 @@ impl super::Script for Script {
         if name == "begin" {
             // Script command: `begin KEY… [long=true] [reads=true]`. With `long`, the keys are too large for an async
             // commit.
-            let tail = if key(args, "long")? { "-".repeat(64 << 10) } else { String::new() };
+            let protocols = if key(args, "long")? { Protocols::OnePcOrTwoPc } else { Protocols::OnePcOrAsync };
             let reads: bool = key(args, "reads")?;
-            let mutation = |k: String| Mutation { key: Bytes::from(k + &tail), ..Mutation::default() };
+            let mutation = |k: String| Mutation { key: Bytes::from(k), ..Mutation::default() };
             let mutations = rest(args).into_iter().map(mutation).collect();
-            self.committer = Some(Committer::new(mutations, true, reads));
+            self.committer = Some(Committer::new(mutations, protocols, reads));
             return self.step(Event::Start);
         }
 

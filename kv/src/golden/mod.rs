@@ -1,5 +1,6 @@
 //! Golden scripts: a scenario in prose with commands, and what they print. `UPDATE_GOLDENFILES=1` rewrites them.
 
+mod commit_plan;
 mod committer;
 mod deadlock;
 mod latch;
@@ -25,6 +26,9 @@ test_each_path! { in "kv/testscripts/deadlock" as deadlocks => |path: &std::path
 } }
 test_each_path! { in "kv/testscripts/region_map" as regions => |path: &std::path::Path| {
     run(&mut region_map::Script::default(), path)
+} }
+test_each_path! { in "kv/testscripts/commit_plan" as commit_plans => |path: &std::path::Path| {
+    run(&mut commit_plan::Script, path)
 } }
 test_each_path! { in "kv/testscripts/committer" as commits => |path: &std::path::Path| {
     run(&mut committer::Script::default(), path)

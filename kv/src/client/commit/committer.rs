@@ -50,14 +50,6 @@ use proto::{
 
 use crate::Error;
 
-/// Maximum number of keys in an async commit. The primary lock lists them all, and a resolver has to check each.
-const MAX_ASYNC_COMMIT_KEYS: usize = 256;
-/// Maximum total bytes of an async commit's keys, which the primary lock lists.
-const MAX_ASYNC_COMMIT_KEY_BYTES: usize = 16 << 10;
-/// Maximum total bytes of an async commit's values. Flow control may delay more for long, and no reader can pass the
-/// locks of an async commit.
-const MAX_ASYNC_COMMIT_VALUE_BYTES: usize = 1 << 20;
-
 /// Identifies a request, so that its response can be matched to it.
 pub type SendId = u32;
 
@@ -82,6 +74,30 @@ pub enum Protocol {
     Async,
     /// Two-phase commit: committed once the primary is committed.
     TwoPc,
+}
+
+/// The protocols that a commit tries. Only the routes tell whether one request can carry all its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocols {
+    /// One phase if one request has all keys, and otherwise async commit.
+    OnePcOrAsync,
+    /// One phase if one request has all keys, and otherwise two phases.
+    OnePcOrTwoPc,
+    /// Two phases, also in one region.
+    TwoPc,
+    /// Only the second phase, because all writes are stored as locks. The only mutation is the primary's.
+    SecondPhase,
+}
+
+impl Protocols {
+    /// Returns the protocol of a prewrite that has all keys, or of one that has some.
+    fn of_prewrite(self, has_all_keys: bool) -> Protocol {
+        match self {
+            Protocols::OnePcOrAsync | Protocols::OnePcOrTwoPc if has_all_keys => Protocol::OnePc,
+            Protocols::OnePcOrAsync => Protocol::Async,
+            _ => Protocol::TwoPc,
+        }
+    }
 }
 
 /// An I/O action that the `Committer` state machine asks its caller to perform.
@@ -243,8 +259,7 @@ pub struct Committer {
     prewritten_ranges: Vec<MutationRange>,
     /// Those of `in_flight_requests` that flow control has refused, and that are sent again once the primary is locked.
     requests_awaiting_primary: Vec<SendId>,
-    /// The protocol to use instead of 1PC if the transaction needs more than one request.
-    fallback_protocol: Protocol,
+    protocols: Protocols,
     /// Whether async-commit prewrites were sent, so that the transaction is committed once all of them succeed.
     is_async_commit: bool,
     /// Whether a leader has answered an async-commit prewrite by falling back to two-phase commit.
@@ -257,46 +272,31 @@ pub struct Committer {
     min_commit_ts: Timestamp,
     /// Whether the response to a 1PC request was lost. That request may still commit, until the primary is rolled back.
     is_one_pc_response_lost: bool,
-    /// Whether 1PC may be used if all keys are in one region.
-    allows_one_pc: bool,
     last_send_id: SendId,
 }
 
 impl Committer {
-    /// Creates the committer for a non-empty list of mutations, sorted by key. The first key is the primary. If
-    /// `allows_one_pc` is false, only two-phase commit is used. `has_reads` is true if there are reads to validate.
-    pub fn new(mutations: Vec<Mutation>, allows_one_pc: bool, has_reads: bool) -> Self {
+    /// Creates the committer for a non-empty list of mutations, sorted by key. The first key is the primary.
+    /// `has_reads` is true if there are reads to validate.
+    pub fn new(mutations: Vec<Mutation>, protocols: Protocols, has_reads: bool) -> Self {
         assert!(!mutations.is_empty(), "a transaction without writes needs no commit");
 
-        let key_bytes: usize = mutations.iter().map(|mutation| mutation.key.len()).sum();
-        let value_bytes: usize = mutations.iter().map(|mutation| mutation.value.len()).sum();
-        let fits_async_commit = mutations.len() <= MAX_ASYNC_COMMIT_KEYS
-            && key_bytes <= MAX_ASYNC_COMMIT_KEY_BYTES
-            && value_bytes <= MAX_ASYNC_COMMIT_VALUE_BYTES;
-        let fallback_protocol = if fits_async_commit && allows_one_pc { Protocol::Async } else { Protocol::TwoPc };
+        let is_prewritten = protocols == Protocols::SecondPhase;
         Committer {
+            phase: if is_prewritten { CommitPhase::Timestamp } else { CommitPhase::Prewriting },
+            prewritten_ranges: Vec::from_iter(is_prewritten.then_some(0..mutations.len())),
             mutations,
-            phase: CommitPhase::Prewriting,
             in_flight_requests: BTreeMap::new(),
-            prewritten_ranges: Vec::new(),
             requests_awaiting_primary: Vec::new(),
-            fallback_protocol,
+            protocols,
             is_async_commit: false,
             fell_back_to_2pc: false,
             has_reads_to_validate: has_reads,
             reads_validated_ts: None,
             min_commit_ts: Timestamp::ZERO,
             is_one_pc_response_lost: false,
-            allows_one_pc,
             last_send_id: 0,
         }
-    }
-
-    /// Creates the committer for a large transaction that has already stored all its writes as locks, so that the
-    /// prewrite phase is skipped. `primary` contains only the mutation of the primary key.
-    pub fn spilled(primary: Vec<Mutation>) -> Self {
-        let all = 0..primary.len();
-        Committer { phase: CommitPhase::Timestamp, prewritten_ranges: vec![all], ..Self::new(primary, false, false) }
     }
 
     /// Returns the transaction's mutations, sorted by key.
@@ -346,21 +346,19 @@ impl Committer {
         match event {
             Event::Start => {
                 let all = 0..self.mutations.len();
-                let protocol = if self.allows_one_pc { Protocol::OnePc } else { Protocol::TwoPc };
+                let protocol = self.protocols.of_prewrite(true);
                 let may_have_executed = false;
                 self.prewrite(all, protocol, may_have_executed, effects);
             }
             Event::Split(id, runs) => {
                 let Some(request) = self.in_flight_requests.remove(&id) else { return };
+                let protocol = self.protocols.of_prewrite(false);
                 // An async commit is decided by its last lock, so its reads must be validated before the first.
-                if self.has_reads_to_validate
-                    && self.reads_validated_ts.is_none()
-                    && self.fallback_protocol == Protocol::Async
-                {
+                if self.has_reads_to_validate && self.reads_validated_ts.is_none() && protocol == Protocol::Async {
                     return self.start_read_validation(runs, request.may_have_executed, effects);
                 }
                 for run in runs {
-                    self.prewrite(run, self.fallback_protocol, request.may_have_executed, effects);
+                    self.prewrite(run, protocol, request.may_have_executed, effects);
                 }
             }
             Event::ReadsElsewhere(id) => {
@@ -463,7 +461,7 @@ impl Committer {
                 self.reads_validated_ts = Some(validated_ts);
                 self.phase = CommitPhase::Prewriting;
                 // A run is the keys of one request. If there is only one, that request can commit by itself.
-                let protocol = if runs.len() == 1 { Protocol::OnePc } else { self.fallback_protocol };
+                let protocol = self.protocols.of_prewrite(runs.len() == 1);
                 for run in runs {
                     self.prewrite(run, protocol, may_have_executed, effects);
                 }

@@ -1,6 +1,6 @@
-//! The end of a transaction: choosing how it commits, rolling it back, and releasing its row locks.
+//! The end of a transaction: gathering the facts of its commit, rolling it back, and releasing its row locks.
 
-use std::{collections::BTreeSet, sync::atomic::Ordering};
+use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join};
@@ -10,10 +10,18 @@ use proto::{
 };
 
 use crate::{
-    Error,
+    Error, Instant,
     client::{
-        CommitOptions, CommitTsFloor, LockRelease, Txn, buffer,
-        commit::{self, CommitParams, SerializableReads, gate::CommitGate, spill::SpillState},
+        Client, CommitOptions, CommitTsFloor, LockRelease, Txn,
+        backoff::LARGE_WRITE_KEYS,
+        buffer,
+        commit::{
+            driver::run_commit,
+            gate::CommitGate,
+            params::{CommitParams, SerializableReads},
+            plan::{CommitFacts, Floor, LockProtection, Predecessors, UnwrittenLocks, plan_commit},
+            spill::SpillState,
+        },
         locks::held_locks::{DowngradeRequest, HeldRowLocks, LockToVerify},
         serializable::tracked_reads::TrackedReads,
         speculation::single_row::SpeculativeRead,
@@ -27,10 +35,24 @@ use crate::{
 struct CommitInput {
     mutations: Vec<Mutation>,
     locks: HeldRowLocks,
-    keys_needing_lock_check: BTreeSet<Bytes>,
-    conflict_tracker_registration: Option<Box<TrackedReads>>,
+    guarded_keys: BTreeSet<Bytes>,
+    tracked_reads: Option<Box<TrackedReads>>,
     spill_state: Option<SpillState>,
-    unvalidated_replica_read: Option<SpeculativeRead>,
+    speculative_read: Option<SpeculativeRead>,
+}
+
+/// The writes of a commit, and what they rest on.
+#[derive(Default)]
+pub(super) struct Writes {
+    /// Sorted by key. After a spill there is only the primary's.
+    pub mutations: Vec<Mutation>,
+    pub has_spilled: bool,
+    pub unwritten_locks: Vec<LockToVerify>,
+    /// Whether one of `unwritten_locks` is above KEY SHARE, which foreign key checks take.
+    pub has_strong_locks: bool,
+    /// The newest version that the transaction has seen under a row lock.
+    pub max_locked_commit_ts: Timestamp,
+    pub tracked_reads: Option<Box<TrackedReads>>,
 }
 
 impl Txn {
@@ -41,14 +63,8 @@ impl Txn {
         if self.has_spilled() {
             self.spill().await.inspect_err(|_| self.rollback())?;
         }
-        let CommitInput {
-            mut mutations,
-            locks,
-            keys_needing_lock_check: guarded_keys,
-            conflict_tracker_registration: tracked_reads,
-            spill_state,
-            unvalidated_replica_read: speculative_read,
-        } = self.take_commit_input()?;
+        let CommitInput { mut mutations, locks, guarded_keys, tracked_reads, spill_state, speculative_read } =
+            self.take_commit_input()?;
 
         if let Some(read) = speculative_read {
             // A transaction that has read from a follower (`get_speculative`) may commit only if it holds no locks at
@@ -59,7 +75,8 @@ impl Txn {
             }
 
             read.attach_version_check(&mut mutations)?;
-            let outcome = self.commit_writes(mutations, Vec::new(), None, read.commit_ts, options).await;
+            let writes = Writes { mutations, max_locked_commit_ts: read.commit_ts, ..Writes::default() };
+            let outcome = self.commit_writes(writes, options).await;
             // The follower's version was probably stale, so the row is read at the leader for a while.
             if outcome.is_err() {
                 let client = &self.inner.client.inner;
@@ -79,7 +96,7 @@ impl Txn {
             if mutations.is_empty() {
                 return Ok(self.inner.start_ts);
             }
-            return self.commit_writes(mutations, Vec::new(), tracked_reads, Timestamp::ZERO, options).await;
+            return self.commit_writes(Writes { mutations, tracked_reads, ..Writes::default() }, options).await;
         }
 
         let mut lock_guard = RowLockGuard::new(self, locks);
@@ -104,18 +121,21 @@ impl Txn {
             return Ok(self.inner.start_ts);
         }
 
-        // A lock above KEY SHARE (which foreign key checks take) needs a new timestamp. The commit must follow those of
-        // the row's earlier owners, which may have left no version there.
         let has_strong_locks = unwritten_locks
             .iter()
             .any(|lock| lock_guard.locks.commit_ts_if_locked_at_least(&lock.key, RowLockMode::Share).is_some());
-        let options = if has_strong_locks { CommitOptions { floor: CommitTsFloor::Pd, ..options } } else { options };
 
         // Set before the commit, so that the locks also stay if this future is dropped while a prewrite is in flight.
         lock_guard.may_still_commit = !unwritten_locks.is_empty();
-        let max_locked_commit_ts = lock_guard.locks.max_locked_commit_ts();
-        let outcome =
-            self.commit_writes(mutations, unwritten_locks.clone(), tracked_reads, max_locked_commit_ts, options).await;
+        let writes = Writes {
+            mutations,
+            has_spilled: false,
+            unwritten_locks: unwritten_locks.clone(),
+            has_strong_locks,
+            max_locked_commit_ts: lock_guard.locks.max_locked_commit_ts(),
+            tracked_reads,
+        };
+        let outcome = self.commit_writes(writes, options).await;
         lock_guard.may_still_commit &= matches!(outcome, Err(Error::CommitUnknown(_)));
 
         if outcome.is_ok() {
@@ -143,119 +163,121 @@ impl Txn {
         Ok(CommitInput {
             mutations: state.buffer.take_mutations(),
             locks: std::mem::take(&mut state.locks),
-            keys_needing_lock_check: std::mem::take(&mut state.keys_needing_lock_check),
-            conflict_tracker_registration: state.tracked_reads.take(),
+            guarded_keys: std::mem::take(&mut state.keys_needing_lock_check),
+            tracked_reads: state.tracked_reads.take(),
             spill_state: state.spill_state.take(),
-            unvalidated_replica_read: state.speculative_read.clone(),
+            speculative_read: state.speculative_read.clone(),
         })
     }
 
-    /// Chooses the lower bound of the commit timestamp and the protection of `unwritten_locks`, and runs the commit.
-    /// `max_locked_commit_ts` is the newest version that the transaction has seen under a row lock.
-    fn commit_writes(
+    /// Plans the commit of `writes`, fetches what the plan needs first, and runs it.
+    pub(super) fn commit_writes(
         &self,
-        mut mutations: Vec<Mutation>,
-        unwritten_locks: Vec<LockToVerify>,
-        tracked: Option<Box<TrackedReads>>,
-        max_locked_commit_ts: Timestamp,
+        mut writes: Writes,
         options: CommitOptions,
     ) -> BoxFuture<'_, Result<Timestamp, Error>> {
         Box::pin(async move {
-            let client = self.inner.client.clone();
-            let start_ts = self.inner.start_ts;
-            let reads = SerializableReads::new(self, tracked, &mutations, &unwritten_locks);
-            let start_snapshot = self.set_conflict_check_ts(&mut mutations).await?;
+            let SharedTxnState { client, start_ts, .. } = &*self.inner;
+            // Spilled keys were checked for conflicts at other times, so they exempt no read from the validation.
+            let checked_writes = if writes.has_spilled { &[] } else { writes.mutations.as_slice() };
+            let mut reads =
+                SerializableReads::new(self, writes.tracked_reads.take(), checked_writes, &writes.unwritten_locks);
+            let snapshot = self.set_conflict_check_ts(&mut writes.mutations).await?;
 
-            // The commit needs a new timestamp from PD if the transaction has read at a snapshot later than `start_ts`.
-            // It also needs one if it writes a row from `guard_rows`, to commit after the row's earlier KEY SHARE
-            // holders. The validation of a speculative statement has made sure of both.
-            let is_validated = self.inner.state.lock().start_snapshot.is_some();
-            let needs_new_ts = self.inner.has_renewed_snapshot.load(Ordering::Relaxed)
-                || (!is_validated && mutations.iter().any(|write| write.guard.is_some()));
-            // A locked row with a version newer than `start_ts` also requires a new timestamp from PD. Simply
-            // committing one above that version could run ahead of PD's clock, and later snapshots would then miss the
-            // commit.
-            let has_locked_newer_row = max_locked_commit_ts > start_snapshot;
-            // So does a newer reserve of a sequence. A snapshot with a drawn value but without it would repeat the value.
-            let may_precede_reserve = *client.inner.last_replies.sequence_ts.lock() > start_snapshot;
-            // Leases spare the commit a check of its row locks after the prewrites.
-            let uses_leases = client.can_use_lock_leases(&unwritten_locks);
-            // Reads need a timestamp for their validation. The leases might not outlast a later request for it.
-            let lacks_validation_ts = uses_leases && !reads.spans.is_empty() && start_snapshot == start_ts;
-            let needs_pd = options.floor == CommitTsFloor::Pd
-                || lacks_validation_ts
-                || needs_new_ts
-                || has_locked_newer_row
-                || may_precede_reserve
-                || reads.forbids_earlier_serial_order();
-
-            // A lease is at least one round trip old. It must last for one more, or for two if PD is asked first.
-            let max_age = if needs_pd { LOCK_LEASE_DURATION / 4 } else { LOCK_LEASE_DURATION * 2 / 5 };
-            let lease_start = client
-                .oldest_lock_lease_start(&unwritten_locks, max_age)
-                .filter(|_| uses_leases && client.leaders_with_unknown_clock(&mutations).is_empty());
-            let are_locks_safe = unwritten_locks.is_empty() || lease_start.is_some();
-
-            // The leader can ask PD in place of this client, which saves a round trip.
-            if needs_pd
-                && reads.conflict_tracker_registration.is_none()
-                && are_locks_safe
-                && client.should_leader_fetch_ts(&mutations)
-            {
-                let job = self.commit_params(
-                    mutations,
-                    unwritten_locks,
-                    reads,
-                    start_snapshot.max(max_locked_commit_ts),
-                    options,
-                );
-                let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE_DURATION);
-                return Box::pin(commit::run_commit(CommitParams {
-                    leader_fetches_min_commit_ts: true,
-                    lock_lease_end,
-                    ..job
-                }))
-                .await;
-            }
+            let lease_start = client.usable_lock_lease_start(&writes);
+            let plan = plan_commit(&self.commit_facts(&writes, &reads, snapshot, lease_start, &options));
+            let Writes { mut mutations, unwritten_locks, max_locked_commit_ts, .. } = writes;
 
             // The request to PD and the renewal of the leases share one round trip.
             let fetch_floor = async {
-                if !needs_pd {
-                    return Ok((self.inner.untimestamped_read_counts_by_store.clone(), start_snapshot));
+                if plan.floor != Floor::Pd {
+                    return Ok((self.inner.untimestamped_read_counts_by_store.clone(), snapshot));
                 }
                 // The read counts must be older than the timestamp (`newest.rs`).
-                let known_read_counts = client.untimestamped_read_counts_by_store();
-                Ok((known_read_counts, client.timestamp().await?))
+                let read_counts = client.untimestamped_read_counts_by_store();
+                Ok((read_counts, client.timestamp().await?))
             };
-            let renew_leases = async {
-                if uses_leases && lease_start.is_none() {
-                    Box::pin(client.renew_lock_leases(start_ts, &unwritten_locks, &mutations)).await.map(Some)
-                } else {
-                    Ok(lease_start)
+            let secure_leases = async {
+                match plan.locks {
+                    LockProtection::NotNeeded | LockProtection::Check => Ok(None),
+                    LockProtection::Lease => Ok(lease_start),
+                    LockProtection::RenewedLease => {
+                        Box::pin(client.renew_lock_leases(*start_ts, &unwritten_locks, &mutations)).await.map(Some)
+                    }
                 }
             };
-            let ((known_read_counts, floor), lease_start) = try_join(fetch_floor, renew_leases).await?;
+            let ((read_counts, floor), lease_start) = try_join(fetch_floor, secure_leases).await?;
 
-            // Only a floor that PD has just issued can also serve to validate the reads.
-            let fresh_ts = (floor > start_ts && floor > max_locked_commit_ts).then_some(floor);
-            let reads = SerializableReads {
-                commit_begin_ts: fresh_ts,
-                locked_rows_max_commit_ts: max_locked_commit_ts,
-                ..reads
-            };
+            // Only a floor that PD has issued since the start can also serve to validate the reads.
+            reads.commit_begin_ts = (floor > *start_ts && floor > max_locked_commit_ts).then_some(floor);
+            reads.locked_rows_max_commit_ts = max_locked_commit_ts;
             let floor = floor.max(max_locked_commit_ts);
             // Index entries rely on their rows' conflict checks, so only versions above the floor conflict with them.
-            buffer::set_index_conflict_check_ts(&mut mutations, floor);
-            let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE_DURATION);
+            // A leader that fetches the floor sets it there itself.
+            if plan.floor != Floor::Leader {
+                buffer::set_index_conflict_check_ts(&mut mutations, floor);
+            }
 
-            let job = self.commit_params(mutations, unwritten_locks, reads, floor, options);
-            Box::pin(commit::run_commit(CommitParams {
-                lock_lease_end,
-                untimestamped_read_counts_by_store: known_read_counts,
-                ..job
-            }))
-            .await
+            let params = CommitParams {
+                client: client.clone(),
+                plan,
+                start_ts: *start_ts,
+                commit_ts_floor: floor,
+                max_commit_ts: options.max_commit_ts,
+                lock_ttl: self.prewrite_lock_ttl(mutations.len(), floor),
+                locks_to_verify: unwritten_locks,
+                lock_lease_end: lease_start.map(|start| start + LOCK_LEASE_DURATION),
+                reads,
+                untimestamped_read_counts_by_store: read_counts,
+                gate: self.commit_gate().clone(),
+            };
+            Box::pin(run_commit(params, mutations)).await
         })
+    }
+
+    /// Gathers the facts of a commit. `snapshot` is the one at which the transaction began.
+    fn commit_facts(
+        &self,
+        writes: &Writes,
+        reads: &SerializableReads,
+        snapshot: Timestamp,
+        lease_start: Option<Instant>,
+        options: &CommitOptions,
+    ) -> CommitFacts {
+        let client = &self.inner.client;
+        let mutations = &writes.mutations;
+        let unwritten_locks = match lease_start {
+            _ if writes.unwritten_locks.is_empty() => UnwrittenLocks::None,
+            _ if !client.can_use_lock_leases(&writes.unwritten_locks) => UnwrittenLocks::Unleasable,
+            Some(start) => UnwrittenLocks::Leased(client.inner.clock.now().since(start)),
+            None => UnwrittenLocks::Unleased,
+        };
+
+        // A guarded row has had KEY SHARE holders. The validation of a speculative statement has followed them already.
+        let is_validated = self.inner.state.lock().start_snapshot.is_some();
+        let writes_guarded_row = !is_validated && mutations.iter().any(|write| write.guard.is_some());
+        let predecessors = Predecessors {
+            ended_transactions: options.floor == CommitTsFloor::Pd,
+            renewed_snapshot: self.inner.has_renewed_snapshot.load(Ordering::Relaxed),
+            locked_version: writes.max_locked_commit_ts > snapshot,
+            lock_owners: writes.has_strong_locks || writes_guarded_row,
+            sequence_reserve: *client.inner.last_replies.sequence_ts.lock() > snapshot,
+            missed_writes: reads.forbids_earlier_serial_order(),
+        };
+
+        CommitFacts {
+            keys: mutations.len(),
+            key_bytes: mutations.iter().map(|write| write.key.len()).sum(),
+            value_bytes: mutations.iter().map(|write| write.value.len()).sum(),
+            has_spilled: writes.has_spilled,
+            allows_async_commit: true,
+            can_leader_ask_pd: client.can_leader_ask_pd(mutations),
+            has_reads: !reads.spans.is_empty(),
+            is_serializable: reads.conflict_tracker_registration.is_some(),
+            has_late_snapshot: snapshot != self.inner.start_ts,
+            unwritten_locks,
+            predecessors,
+        }
     }
 
     /// Returns the snapshot at which the transaction began, and lets only later versions conflict with those of
@@ -267,37 +289,12 @@ impl Txn {
         Ok(ts)
     }
 
-    /// Builds the parameters of an ordinary commit, with `floor` as the lower bound of its timestamp. Callers override
-    /// single fields of the result for special cases.
-    pub(super) fn commit_params(
-        &self,
-        mutations: Vec<Mutation>,
-        unwritten_locks: Vec<LockToVerify>,
-        reads: SerializableReads,
-        floor: Timestamp,
-        options: CommitOptions,
-    ) -> CommitParams {
-        let client = self.inner.client.clone();
+    /// Returns the TTL of the locks of a commit with `keys` keys and the lower bound `floor`.
+    fn prewrite_lock_ttl(&self, keys: usize, floor: Timestamp) -> Duration {
+        let client = &self.inner.client.inner;
         // The TTL counts from the start timestamp, which is older than the transaction if it was prefetched.
-        let age =
-            std::time::Duration::from_millis(floor.physical_ms().saturating_sub(self.inner.start_ts.physical_ms()));
-
-        CommitParams {
-            lock_ttl: client.inner.config.lock_ttl_for_key_count(mutations.len())
-                + client.inner.clock.now().since(self.inner.started_at).max(age),
-            client,
-            start_ts: self.inner.start_ts,
-            commit_ts_floor: floor,
-            max_commit_ts: options.max_commit_ts,
-            mutations,
-            locks_to_verify: unwritten_locks,
-            lock_lease_end: None,
-            leader_fetches_min_commit_ts: false,
-            reads,
-            untimestamped_read_counts_by_store: self.inner.untimestamped_read_counts_by_store.clone(),
-            has_spilled: false,
-            gate: self.commit_gate().clone(),
-        }
+        let age = Duration::from_millis(floor.physical_ms().saturating_sub(self.inner.start_ts.physical_ms()));
+        client.config.lock_ttl_for_key_count(keys) + client.clock.now().since(self.inner.started_at).max(age)
     }
 
     /// Discards the writes and releases the row locks. Spilled writes are rolled back in the background.
@@ -321,6 +318,39 @@ impl Txn {
     /// Returns a future of the row lock release that a rollback or a failed commit has started.
     pub fn lock_release(&self) -> Option<LockRelease> {
         self.inner.state.lock().background_lock_release.clone()
+    }
+}
+
+impl Client {
+    /// Returns the start of the oldest lease of the unwritten locks, if each has one whose end all leaders can be told.
+    fn usable_lock_lease_start(&self, writes: &Writes) -> Option<Instant> {
+        let start = self.oldest_lock_lease_start(&writes.unwritten_locks, LOCK_LEASE_DURATION)?;
+        self.leaders_with_unknown_clock(&writes.mutations).is_empty().then_some(start)
+    }
+
+    /// Returns whether to let the leader fetch the commit's timestamp from PD, instead of fetching it here. This saves
+    /// a round trip if the leader's node also runs PD, and costs nothing extra otherwise.
+    ///
+    /// It applies to a small commit whose keys are all led by one store, if PD is remote. `mutations` must be sorted.
+    fn can_leader_ask_pd(&self, mutations: &[Mutation]) -> bool {
+        self.inner.pd.is_remote()
+            && mutations.len() < LARGE_WRITE_KEYS
+            && self.cached_leader_stores(mutations).is_some_and(|leaders| leaders.len() == 1)
+    }
+
+    /// Returns the stores that the sorted `mutations` go to, or `None` if a route is not cached.
+    pub(in crate::client) fn cached_leader_stores(
+        &self,
+        mut mutations: &[Mutation],
+    ) -> Option<BTreeSet<proto::StoreId>> {
+        let regions = self.inner.region_map.read();
+        let mut leaders = BTreeSet::new();
+        while let Some(first) = mutations.first() {
+            let route = regions.locate(&first.key)?;
+            leaders.insert(route.store);
+            mutations = &mutations[mutations.partition_point(|write| route.region.range.contains(&write.key))..];
+        }
+        Some(leaders)
     }
 }
 

@@ -42,6 +42,7 @@ const PURE: &[&str] = &[
     "kv/src/space/lww.rs",
     "kv/src/client/region_map",
     "kv/src/client/commit/committer",
+    "kv/src/client/commit/plan.rs",
     "pd/src/cluster",
     "pd/src/tso",
     "pd/src/ids.rs",

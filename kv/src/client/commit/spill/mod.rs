@@ -52,14 +52,16 @@ use proto::{
     },
 };
 
-use super::{CommitParams, MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, SerializableReads};
+use super::{
+    driver::{MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS},
+    txn_end::Writes,
+};
 use crate::{
     Error, Reply,
     client::{
         Client, CommitOptions, Route,
         backoff::{Backoff, LARGE_WRITE_KEYS, write_timeout},
         buffer::{self, Buffer, BufferLookup},
-        commit,
         locks::{
             held_locks::LockToVerify,
             resolver::{LockResolveState, TxnOutcome},
@@ -486,8 +488,6 @@ impl Txn {
     ) -> BoxFuture<'a, Result<Timestamp, Error>> {
         Box::pin(async move {
             let locks_guard = &spilled.locks_guard;
-            let floor = self.inner.client.timestamp().await?;
-            let max_locked_commit_ts = spilled.max_locked_row_commit_ts;
 
             // The conflict tracker needs the written keys, of which the client only knows one range for each index.
             if let Some(tracked) = &mut tracked {
@@ -496,15 +496,15 @@ impl Txn {
                 }
             }
 
-            // All keys are already locked at the stores, so the commit is given no mutation but that of the primary
-            // key.
-            let reads = SerializableReads {
-                locked_rows_max_commit_ts: max_locked_commit_ts,
-                ..SerializableReads::new(self, tracked, &[], &unwritten_locks)
+            let writes = Writes {
+                mutations: vec![Mutation { key: locks_guard.primary.clone(), ..Mutation::default() }],
+                has_spilled: true,
+                unwritten_locks,
+                max_locked_commit_ts: spilled.max_locked_row_commit_ts,
+                tracked_reads: tracked,
+                ..Writes::default()
             };
-            let primary = vec![Mutation { key: locks_guard.primary.clone(), ..Mutation::default() }];
-            let job = self.commit_params(primary, unwritten_locks, reads, floor.max(max_locked_commit_ts), options);
-            let commit_ts = commit::run_commit(CommitParams { has_spilled: true, ..job }).await?;
+            let commit_ts = self.commit_writes(writes, options).await?;
 
             // The outcome is known, so the guard need not ask the primary when it is dropped.
             locks_guard.is_resolved.store(true, Ordering::SeqCst);

@@ -33,7 +33,7 @@ use crate::{
     Client, Error, Txn,
     client::{
         buffer::NEWEST_GENERATION,
-        commit::{SerializableReads, gate::CommitGate},
+        commit::{gate::CommitGate, params::SerializableReads},
         locks::{held_locks::LockToVerify, resolver::TxnOutcome},
         read::{unexpected_key_error, unexpected_response_error},
         route::Deadline,
