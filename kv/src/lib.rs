@@ -96,6 +96,7 @@ pub mod row_cache;
 pub mod row_locks;
 pub mod sequence;
 pub mod service;
+mod shortcut;
 mod sorted_run;
 pub mod space;
 pub mod store;
@@ -129,6 +130,7 @@ pub use row_cache::{RowCacheLimits, SHORT_SCAN_ROWS};
 pub use service::{
     CacheLimits, CachedReadCounts, FollowerReads, QuiesceGuard, ReadLeaseLimits, SequenceFlushGuard, Service,
 };
+pub use shortcut::{Shortcut, ShortcutSet, Shortcuts};
 pub use sorted_run::{SortedRun, SortedRunBuilder};
 pub use space::{Namespaces, SpaceError};
 pub use store::RegionStore;

@@ -51,7 +51,7 @@ use self::{
     speculation::single_row::ContendedRows,
 };
 use crate::{
-    Clock, Error, JobScheduler, Pd, Rpc, Spawn,
+    Clock, Error, JobScheduler, Pd, Rpc, ShortcutSet, Shortcuts, Spawn,
     planted::{Planted, PlantedSlot},
 };
 use active_timestamps::ActiveTimestamps;
@@ -116,6 +116,8 @@ pub struct ClientConfig {
     /// The number of keys that a table with a [`FillSource`] copies at the first touch of a span. The spans of one
     /// request share them. The default is about 256 KiB of short rows.
     pub keys_per_fill: usize,
+    /// The shortcuts that are off at first. [`Client::shortcuts`] can switch them at any time.
+    pub disabled_shortcuts: ShortcutSet,
     /// The bug to inject, if any, to check that the tests detect it.
     pub plant: PlantedSlot,
 }
@@ -144,6 +146,7 @@ impl Default for ClientConfig {
             run_keys: 512,
             ingest_bytes: 256 << 10,
             keys_per_fill: 2048,
+            disabled_shortcuts: ShortcutSet::default(),
             plant: PlantedSlot::default(),
         }
     }
@@ -187,6 +190,7 @@ struct SharedClientState {
     contended_rows: ContendedRows,
     fill_sources: fill_sources::FillSources,
     maintenance_job_scheduler: Arc<JobScheduler>,
+    shortcuts: Arc<Shortcuts>,
     config: ClientConfig,
 }
 
@@ -226,6 +230,9 @@ impl Client {
         spawner: Arc<dyn Spawn>,
         config: ClientConfig,
     ) -> Self {
+        let shortcuts = Arc::<Shortcuts>::default();
+        shortcuts.set_disabled(config.disabled_shortcuts);
+
         let inner = SharedClientState {
             maintenance_job_scheduler: JobScheduler::new(Arc::clone(&clock)),
             rpc,
@@ -241,6 +248,7 @@ impl Client {
             store_reports: StoreReports::default(),
             contended_rows: ContendedRows::default(),
             fill_sources: fill_sources::FillSources::default(),
+            shortcuts,
             config,
         };
         Client { inner: Arc::new(inner), round_trips: None }
@@ -249,6 +257,12 @@ impl Client {
     /// Returns [`ClientConfig::seed`], which each process of a server draws at random.
     pub fn seed(&self) -> u64 {
         self.inner.config.seed
+    }
+
+    /// Returns the switches and counters of this node's shortcuts.
+    #[inline]
+    pub fn shortcuts(&self) -> &Arc<Shortcuts> {
+        &self.inner.shortcuts
     }
 
     pub(crate) fn conflict_tracker(&self) -> &Arc<ConflictTracker> {

@@ -10,7 +10,7 @@ use proto::{
 use raftstore::Instant;
 
 use super::{Client, Route, backoff::Backoff, read::follower_read::ReadSource, region_map::RetryDecision};
-use crate::{Error, Reply, RpcError};
+use crate::{Error, Reply, RpcError, Shortcut};
 
 /// The time until which an operation is retried.
 #[derive(Clone, Copy, Debug)]
@@ -227,7 +227,8 @@ impl Client {
             )));
         }
 
-        let request = self.build_request(route, body, remaining, source);
+        let is_barred = source == ReadSource::Nearest && !self.shortcuts().is_enabled(Shortcut::FollowerRead);
+        let request = self.build_request(route, body, remaining, if is_barred { ReadSource::Leader } else { source });
         self.count_round_trip(route);
         match self.inner.rpc.call(route.store, request).await {
             Ok(mut reply) => match reply.response.region_error.take() {

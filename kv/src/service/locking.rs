@@ -308,7 +308,8 @@ impl RequestContext<'_> {
                 continue;
             }
 
-            let cached = self.inner.caches.rows.read().latest(key).filter(|latest| latest.value.is_some());
+            let cached = self.inner.caches.rows_if_enabled().and_then(|cache| cache.latest(key));
+            let cached = cached.filter(|latest| latest.value.is_some());
             let reader = self.mvcc_reader(snapshot).knowing(Vec::from_iter(cached.map(|latest| (key.clone(), latest))));
             let (commit_ts, value) = reader.newest_value(key)?;
             if value.is_none() && reader.lock(key)?.is_none() {

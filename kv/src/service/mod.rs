@@ -289,13 +289,14 @@ impl Service {
     }
 
     /// Registers this node's transaction client, so that other nodes can check for conflicts with its serializable
-    /// reads. Call it before the client is used. `is_restart` is true if the node has run before, so that earlier reads
-    /// are unknown.
+    /// reads, and the row cache obeys its switch. Call it before the client is used. `is_restart` is true if the node
+    /// has run before, so that earlier reads are unknown.
     pub fn serve_client(&self, client: &Client, is_restart: bool) {
         if is_restart {
             client.conflict_tracker().record_node_restart();
         }
         let _ = self.inner.late_bound_services.serializable_conflicts.set(Arc::clone(client.conflict_tracker()));
+        let _ = self.inner.caches.shortcuts.set(Arc::clone(client.shortcuts()));
     }
 
     /// Returns the row lock waits on this store.

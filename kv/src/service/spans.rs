@@ -199,6 +199,7 @@ impl RequestContext<'_> {
         mut pages: SpanPagesBuilder,
         mut snapshot: Option<RegionSnapshot>,
     ) -> Result<ScanSpansResponse, RegionError> {
+        pages.uses_cache &= self.inner.caches.is_row_cache_enabled();
         let mut extents = Vec::with_capacity(spans.len());
         let mut error = None;
         for mut rest in spans {
@@ -230,6 +231,10 @@ impl RequestContext<'_> {
             if pages.bytes >= pages.spec.max_bytes {
                 break;
             }
+        }
+
+        if pages.uses_cache {
+            self.inner.caches.record_row_cache_try(pages.cache_miss_count == 0);
         }
 
         // The safe point is checked last, because a snapshot may have been taken during the scan.

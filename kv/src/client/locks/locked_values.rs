@@ -10,7 +10,10 @@ use bytes::Bytes;
 use proto::{Timestamp, wire::RowLockMode};
 
 use super::row_locks::{LockedRow, RowLock};
-use crate::client::{Txn, buffer::BufferLookup};
+use crate::{
+    Shortcut,
+    client::{Txn, buffer::BufferLookup},
+};
 
 /// The most bytes of keys and values that are kept for one snapshot: those of a short statement.
 const MAX_KEPT_BYTES: usize = 64 << 10;
@@ -32,7 +35,8 @@ impl Txn {
             return;
         }
         let Some(snapshot) = self.read_ts_taken() else { return };
-        if !keys.first().is_some_and(|key| self.client().is_remote(key)) {
+        let is_enabled = self.client().shortcuts().is_enabled(Shortcut::LockedValues);
+        if !is_enabled || !keys.first().is_some_and(|key| self.client().is_remote(key)) {
             return;
         }
 
@@ -75,6 +79,6 @@ impl Txn {
                 cache.values.get(key).cloned().map(Some)
             }
         };
-        keys.iter().map(value).collect()
+        self.client().shortcuts().record_outcome(Shortcut::LockedValues, keys.iter().map(value).collect())
     }
 }

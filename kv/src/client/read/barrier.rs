@@ -34,7 +34,7 @@ use raftstore::Target;
 
 use super::follower_read::ReadSource;
 use crate::{
-    Reply,
+    Reply, Shortcut,
     client::{
         Client, Route, Txn,
         backoff::FIRST_ATTEMPT_TIMEOUT,
@@ -124,7 +124,9 @@ impl Txn {
     pub(in crate::client) fn follower_read_barrier(&self, state: &MutableTxnState) -> Option<&ReadBarrier> {
         let has_bulk_loaded = state.has_bulk_loaded && !self.inner.client.has_planted_bug(Planted::FollowerAfterLoad);
         let is_current = self.inner.replica_read_mode == ReadSource::Leader && self.substitute_snapshot.is_none();
-        self.read_barrier.as_ref().filter(|_| is_current && state.spill_state.is_none() && !has_bulk_loaded)
+        let barrier =
+            self.read_barrier.as_ref().filter(|_| is_current && state.spill_state.is_none() && !has_bulk_loaded);
+        barrier.filter(|_| self.client().shortcuts().is_enabled(Shortcut::ReadBarrier))
     }
 }
 
@@ -151,6 +153,7 @@ impl ReadBarrier {
         deadline: Deadline,
     ) -> Option<Reply> {
         let answer = self.read_index_future_for(client, ts, route)?.await;
+        client.shortcuts().record_try(Shortcut::ReadBarrier);
         if let Some(index) = usable_read_index(&answer, route, |key| request_may_read_key(&request, key))
             && let Some(reply) = client.read_follower_at_index(route, index, request, Vec::new(), deadline).await
         {
@@ -158,6 +161,7 @@ impl ReadBarrier {
         }
 
         // This read goes to the leader, which brings the next barrier closer.
+        client.shortcuts().record_fallback(Shortcut::ReadBarrier);
         if let Some(entry) = self.region_barriers.lock().get_mut(&barrier_cache_key(ts, route)) {
             entry.leader_reads_left = entry.leader_reads_left.saturating_sub(1);
         }

@@ -9,7 +9,7 @@ use proto::KeyRange;
 use raftstore::Target;
 
 use crate::{
-    CachedRead,
+    CachedRead, Shortcut,
     client::{SpanOptions, SpanPage, Txn, buffer::BufferLookup, txn::MutableTxnState},
 };
 
@@ -22,10 +22,12 @@ impl Txn {
 
     fn get_from_row_cache(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         let (read, state) = self.prepare_local_store_read(keys.first()?, |key| keys.contains(key))?;
-        if self.inner.client.may_lack_fills_of_keys(keys, read.ts) {
+        let client = &self.inner.client;
+        if client.may_lack_fills_of_keys(keys, read.ts) {
             return None;
         }
-        let mut values = self.inner.client.inner.rpc.get_cached(read, keys)?;
+        let mut values =
+            client.shortcuts().record_outcome(Shortcut::CachedRead, client.inner.rpc.get_cached(read, keys))?;
 
         // The transaction's own writes replace the committed values.
         for (key, value) in keys.iter().zip(&mut values) {
@@ -45,10 +47,12 @@ impl Txn {
         }
 
         let (read, mut state) = self.prepare_local_store_read(&span.start, |key| span.contains(key))?;
-        if self.inner.client.may_lack_fills_in(span, read.ts) {
+        let client = &self.inner.client;
+        if client.may_lack_fills_in(span, read.ts) {
             return None;
         }
-        let (rows, rest) = self.inner.client.inner.rpc.scan_cached(read, span, options.limit, options.reverse)?;
+        let cached_page = client.inner.rpc.scan_cached(read, span, options.limit, options.reverse);
+        let (rows, rest) = client.shortcuts().record_outcome(Shortcut::CachedRead, cached_page)?;
 
         let mut page = SpanPage { rows, rest };
         self.merge_writes_and_record_read(&mut state, span, options, &mut page).ok()?;
@@ -64,6 +68,10 @@ impl Txn {
         is_read: impl Fn(&Bytes) -> bool,
     ) -> Option<(CachedRead, MutexGuard<'_, MutableTxnState>)> {
         let client = &self.inner.client;
+        if !client.shortcuts().is_enabled(Shortcut::CachedRead) {
+            return None;
+        }
+
         let ts = self.read_ts_taken().filter(|_| self.round_trips.is_none() && !self.is_speculating())?;
         let route = client.inner.region_map.read().locate(key)?;
         let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };

@@ -17,7 +17,7 @@ use proto::{StoreId, Timestamp, wire::kv_request::Body};
 
 use super::PointReadOptions;
 use crate::{
-    Error, Reply,
+    Error, Reply, Shortcut,
     client::{Client, Route, Txn, route::Deadline},
 };
 
@@ -76,11 +76,13 @@ impl Client {
         body: Body,
         deadline: Deadline,
     ) -> Option<Reply> {
-        let follower = self.local_follower_store(route)?;
+        let follower =
+            self.local_follower_store(route).filter(|_| self.shortcuts().is_enabled(Shortcut::FollowerRead))?;
         let request = self.build_request(route, body, self.time_until(deadline), ReadSource::Nearest);
         self.count_round_trip(route);
 
-        let reply = self.inner.rpc.call(follower, request).await.ok()?;
-        reply.response.region_error.is_none().then_some(reply)
+        let reply = self.inner.rpc.call(follower, request).await.ok();
+        let answer = reply.filter(|reply| reply.response.region_error.is_none());
+        self.shortcuts().record_outcome(Shortcut::FollowerRead, answer)
     }
 }

@@ -25,7 +25,7 @@ use proto::{
 };
 
 use crate::{
-    Reply,
+    Reply, Shortcut,
     client::{Client, Txn},
     service::MAX_ROW_REGIONS,
 };
@@ -82,6 +82,7 @@ impl Txn {
     pub fn with_index_lookup(&self, first_entry: &[u8], layout: impl FnOnce() -> Option<IndexLayout>) -> Cow<'_, Txn> {
         if self.client().lacks_replica(first_entry)
             && !self.client().has_fill_source(first_entry)
+            && self.client().shortcuts().is_enabled(Shortcut::IndexLookup)
             && let Some(layout) = layout()
         {
             let lookup = IndexLookup { layout, rows: Mutex::default() };
@@ -105,8 +106,13 @@ impl IndexLookup {
             Body::ScanSpans(scan) => (scan.spans.first().map(|span| &span.start_key), &mut scan.lookup),
             _ => return,
         };
-        if first_key.is_some_and(|key| self.layout.entries.contains(key)) {
+        let Some(first_key) = first_key else { return };
+
+        if self.layout.entries.contains(first_key) {
+            client.shortcuts().record_try(Shortcut::IndexLookup);
             *lookup = self.layout.lookup_at(client, store).map(Box::new);
+        } else if self.layout.rows.contains(first_key) {
+            client.shortcuts().record_fallback(Shortcut::IndexLookup);
         }
     }
 

@@ -23,7 +23,7 @@ use proto::{
 use raftstore::{Instant, Target};
 
 use super::{index_lookup::IndexLookup, parse_get_reply};
-use crate::{Client, Error, client::Route, error::KeyErrorClass, service::READ_LEASE_DURATION};
+use crate::{Client, Error, Shortcut, client::Route, error::KeyErrorClass, service::READ_LEASE_DURATION};
 
 /// What each read adds to its table's demand, a leaky bucket that drains in real time. A slower read adds nothing.
 const LEASE_DEMAND_ADDED_PER_READ: Duration = Duration::from_millis(READ_LEASE_DURATION.as_millis() as u64 / 2);
@@ -97,16 +97,14 @@ impl Client {
         let mut wants_lease = false;
         let scope =
             self.inner.region_map.read().locate(key).and_then(|route| self.leasable_region_and_table(&route, key));
-        if let Some(scope) = scope {
+        if let Some(scope) = scope.filter(|_| self.shortcuts().is_enabled(Shortcut::ReadLease)) {
             let (is_due, lease) =
                 leases.update_lease_state(scope, |entry| (entry.claim_lease_request(start), entry.lease));
             wants_lease = is_due;
 
             let target = Target { region: scope.0, epoch: scope.1, term: None };
-            // The lease must still hold after the read, because the leader may accept a write as soon as it has ended.
             if let Some((end, read_index)) = lease.filter(|(end, _)| !wants_lease && start < *end)
-                && let Some(value) = self.inner.rpc.get_under_lease(&target, read_index, key)
-                && clock.lease_time().is_within(end.earlier_by(READ_LEASE_DURATION), end)
+                && let Some(value) = self.read_under_lease(&target, read_index, end, key)
             {
                 // The read counts towards the demand that keeps the lease renewed, as one that took no time.
                 leases.update_lease_state(scope, |entry| entry.count_read(start, start));
@@ -141,6 +139,15 @@ impl Client {
         }
 
         Ok(parse_get_reply(reply)?.map(|response| response.pairs.into_iter().next().map(|pair| pair.value)))
+    }
+
+    /// Reads the newest version of `key` in this node's follower, under the lease that lasts until `end`. Returns `None`
+    /// if the leader must answer.
+    fn read_under_lease(&self, target: &Target, index: LogIndex, end: Instant, key: &[u8]) -> Option<Option<Bytes>> {
+        // The lease must still hold after the read, because the leader may accept a write as soon as it has ended.
+        let value = self.inner.rpc.get_under_lease(target, index, key);
+        let value = value.filter(|_| self.inner.clock.lease_time().is_within(end.earlier_by(READ_LEASE_DURATION), end));
+        self.shortcuts().record_outcome(Shortcut::ReadLease, value)
     }
 
     /// Returns `None` unless `key` belongs to a user table without a fill source, and this node follows its region.

@@ -24,7 +24,7 @@ use super::{
     locks::resolver::LockResolveState,
     route::{AttemptOutcome, Deadline},
 };
-use crate::{Error, Reply, error::KeyErrorClass};
+use crate::{Error, Reply, Shortcut, error::KeyErrorClass};
 
 /// Maximum number of keys in one request. Bounds the memory that a store uses for one caller.
 const MAX_KEYS_PER_REQUEST: usize = 1024;
@@ -86,18 +86,17 @@ impl Client {
             return Ok(Some(row.value));
         }
 
-        if self.has_fill_sources() && !self.fill_for_reads(std::slice::from_ref(&key)).await? {
-            return self.read_at(key, PointReadOptions::at(self.timestamp().await?)).await;
-        }
-
-        match self.try_read_latest(&key, index_lookup).await? {
-            Ok(value) => Ok(value),
-            Err(KeyErrorClass::Locked(_)) => {
+        let is_filled = !self.has_fill_sources() || self.fill_for_reads(std::slice::from_ref(&key)).await?;
+        if is_filled && self.shortcuts().is_enabled(Shortcut::NewestVersion) {
+            self.shortcuts().record_try(Shortcut::NewestVersion);
+            match self.try_read_latest(&key, index_lookup).await? {
+                Ok(value) => return Ok(value),
                 // Only a read at a timestamp can wait for the lock's transaction, or resolve the lock.
-                self.read_at(key, PointReadOptions::at(self.timestamp().await?)).await
+                Err(KeyErrorClass::Locked(_)) => self.shortcuts().record_fallback(Shortcut::NewestVersion),
+                Err(refusal) => return Err(unexpected_key_error(refusal)),
             }
-            Err(refusal) => Err(unexpected_key_error(refusal)),
         }
+        self.read_at(key, PointReadOptions::at(self.timestamp().await?)).await
     }
 
     /// Returns the value of `key` that is visible at `options.ts`.

@@ -48,7 +48,7 @@ use self::{
     prefetch::{EarlyLockGroup, LockingRead},
 };
 use super::{LockedRow, Route, RowLock, Savepoint, Txn, route::Deadline, txn::MutableTxnState};
-use crate::{Error, Reply, codec};
+use crate::{Error, Reply, Shortcut, codec};
 
 /// The fresh snapshot of a speculating handle: the newest version of each key.
 pub(super) const NEWEST_TS: Timestamp = Timestamp::MAX;
@@ -160,6 +160,7 @@ impl Speculation {
     pub async fn undo(self) -> Result<(), Error> {
         self.finish_locking_reads().await;
         self.txn.inner.state.lock().take_speculation_log();
+        self.txn.client().shortcuts().record_fallback(Shortcut::Speculation);
         let is_valid = false;
         self.txn.client().speculation_history().record_outcome(self.statement_hash, is_valid);
         self.txn.roll_back_to(&self.savepoint).await?;
@@ -181,7 +182,7 @@ impl super::Client {
     /// Returns whether a statement should speculate on this run. `statement` is a hash by which its failures are
     /// remembered.
     pub fn should_speculate(&self, statement: u64) -> bool {
-        self.speculation_history().should_speculate(statement)
+        self.shortcuts().is_enabled(Shortcut::Speculation) && self.speculation_history().should_speculate(statement)
     }
 }
 
@@ -203,6 +204,8 @@ impl Txn {
         {
             return None;
         }
+
+        self.client().shortcuts().record_try(Shortcut::Speculation);
         state.speculative_statement_log = Some(Box::new(SpeculationLog { snapshot, ..SpeculationLog::default() }));
         let txn = Txn { is_speculating: true, ..self.clone() };
         Some(Speculation { txn, statement_hash: statement, savepoint })

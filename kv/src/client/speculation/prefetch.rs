@@ -40,7 +40,7 @@ use proto::{
 
 use super::{Speculation, SpeculationLog, speculation_failed_error};
 use crate::{
-    Error, Instant,
+    Error, Instant, Shortcut,
     client::{
         IndexLayout, LockPlace, OnLocked, Route, RowLock, Txn,
         backoff::FIRST_ATTEMPT_TIMEOUT,
@@ -312,8 +312,12 @@ impl Speculation {
     /// Sets what the statement's reads at leaders do ahead of it. Call it before the run. It has no effect at
     /// REPEATABLE READ and SERIALIZABLE.
     pub fn prefetch(&self, plan: PrefetchPlan) {
+        let shortcuts = self.txn.client().shortcuts();
         let mut state = self.txn.inner.state.lock();
-        if let Some(log) = state.speculative_statement_log.as_mut().filter(|log| log.snapshot.is_none()) {
+        if let Some(log) = state.speculative_statement_log.as_mut().filter(|log| log.snapshot.is_none())
+            && shortcuts.is_enabled(Shortcut::PrefetchPlan)
+        {
+            shortcuts.record_try(Shortcut::PrefetchPlan);
             log.prefetch_plan = Some(plan.into());
         }
     }
@@ -337,6 +341,7 @@ impl Speculation {
             group.is_granted() && group.locks.keys.iter().all(|key| is_wanted(key, group.locks.mode()))
         };
         if !log.early_locks.iter().all(is_kept) {
+            self.txn.client().shortcuts().record_fallback(Shortcut::PrefetchPlan);
             log.early_locks.clear();
             self.txn.restore_locks(place).await;
             return Some(());

@@ -22,7 +22,7 @@ use proto::{
 use raftstore::Instant;
 
 use crate::{
-    Error,
+    Error, Shortcut,
     client::{Client, Route, Txn, read::follower_read::ReadSource},
     latch,
 };
@@ -119,6 +119,7 @@ impl Txn {
         let client = self.round_trip_counting_client();
         let route = client.inner.region_map.read().locate(key).filter(|route| route.known_leader)?;
         if client.local_follower_store(&route).is_none()
+            || !client.shortcuts().is_enabled(Shortcut::SpeculativeRow)
             || client.inner.contended_rows.contains(key, client.inner.clock.now())
         {
             return None;
@@ -135,6 +136,7 @@ impl Txn {
         {
             return None;
         }
+        client.shortcuts().record_try(Shortcut::SpeculativeRow);
         state.speculative_read = Some(SpeculativeRead { key: key.clone(), commit_ts });
         Some(value)
     }

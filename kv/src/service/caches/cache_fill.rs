@@ -98,7 +98,7 @@ impl SharedServiceState {
         read_ts: Timestamp,
         is_follower: bool,
     ) {
-        let cache = self.caches.rows.read();
+        let Some(cache) = self.caches.rows_if_enabled() else { return };
         let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
         drop(cache);
 

@@ -116,7 +116,7 @@ impl Service {
     ) -> Option<Arc<Region>> {
         let inner = &*self.inner;
         // In a request, timestamp zero asks for the newest version, which is ordered with writes in another way.
-        if read.ts == Timestamp::ZERO {
+        if read.ts == Timestamp::ZERO || !inner.caches.is_row_cache_enabled() {
             return None;
         }
 

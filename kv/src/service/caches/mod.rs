@@ -13,7 +13,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use proto::{Cf, KeyRange, Timestamp};
 use raftstore::{
     RegionSnapshot, Target,
@@ -24,7 +24,7 @@ use smallvec::SmallVec;
 use self::{cache_fill::FillQueue, cached_read::CachedReadCounts};
 use super::{RequestContext, pushed_commit_txns::PushedCommitTxns, sequence::SequenceTable};
 use crate::{
-    VectorGraph,
+    Shortcut, Shortcuts, VectorGraph,
     blocks::BlockCache,
     feed::index::FeedIndex,
     graphs::{RecentVersions, VectorGraphCache},
@@ -65,10 +65,28 @@ pub(super) struct Caches {
     pub(super) decided_commits: std::sync::Arc<super::decided_commits::InFlightDecidedCommits>,
     /// The committed transactions whose locks stay for now, because of flow control.
     pub(super) postponed_commits: super::decided_commits::PostponedCommits,
+    /// The switches of the node's client, once that is registered.
+    pub(super) shortcuts: std::sync::OnceLock<Arc<Shortcuts>>,
     pub(super) planted_bug: std::sync::OnceLock<PlantedSlot>,
 }
 
 impl Caches {
+    pub(super) fn is_row_cache_enabled(&self) -> bool {
+        self.shortcuts.get().is_none_or(|shortcuts| shortcuts.is_enabled(Shortcut::RowCache))
+    }
+
+    /// Locks the row cache for a read. Returns `None` if it is switched off.
+    pub(super) fn rows_if_enabled(&self) -> Option<RwLockReadGuard<'_, RowCache>> {
+        self.is_row_cache_enabled().then(|| self.rows.read())
+    }
+
+    /// Counts a request that has used the row cache, and a fallback unless it was a hit.
+    pub(super) fn record_row_cache_try(&self, is_hit: bool) {
+        if let Some(shortcuts) = self.shortcuts.get() {
+            shortcuts.record_outcome(Shortcut::RowCache, is_hit.then_some(()));
+        }
+    }
+
     /// Drops the cached blocks, graphs and rows of `range`.
     pub(super) fn invalidate_cached_range(&self, range: &KeyRange) {
         self.blocks.lock().forget(range);
@@ -127,7 +145,11 @@ impl Observer for Caches {
 
         self.vector_graphs.lock().written(ops);
 
+        // A row cache that is switched off is emptied, so that it starts afresh.
         let mut rows = self.rows.write();
+        if !self.is_row_cache_enabled() {
+            rows.forget(&KeyRange::default());
+        }
         for (chunk, bounds) in &chunks {
             if bounds.is_none_or(|(first, last)| rows.follows(first, last)) {
                 rows.written(chunk);
@@ -170,13 +192,16 @@ impl RequestContext<'_> {
     /// check the leader lease, or the values may be stale.
     pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedRowValues {
         let ts = if self.inner.planted_bug.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
-        self.inner.caches.rows.read().values_at(keys, ts).collect()
+        let Some(cache) = self.inner.caches.rows_if_enabled() else { return vec![None; keys.len()] };
+        let values = Vec::from_iter(cache.values_at(keys, ts));
+        self.inner.caches.record_row_cache_try(values.iter().all(Option::is_some));
+        values
     }
 
     /// Returns a reader for the sorted `keys` that uses the row cache where it can. The caller must hold their latches,
     /// so that the cache agrees with `snapshot`.
     pub(super) fn cached_reader_under_latches<'s>(&self, snapshot: &'s RegionSnapshot, keys: &[Bytes]) -> Reader<'s> {
-        let cache = self.inner.caches.rows.read();
+        let Some(cache) = self.inner.caches.rows_if_enabled() else { return Reader::for_keys(&*snapshot.engine, keys) };
         let states = keys.iter().zip(cache.latest_of_each(keys));
         let mut latest_states =
             Vec::from_iter(states.filter_map(|(key, latest)| latest.map(|latest| (key.clone(), latest))));

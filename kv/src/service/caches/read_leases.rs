@@ -149,7 +149,7 @@ impl Service {
         }
 
         // The row cache is no snapshot, so its value counts only if the replica is still readable afterwards.
-        let cached_value = inner.caches.rows.read().value_at(key, Timestamp::MAX);
+        let cached_value = inner.caches.rows_if_enabled().and_then(|cache| cache.value_at(key, Timestamp::MAX));
         let value = match cached_value {
             Some(value) if is_readable() => value,
             _ => {

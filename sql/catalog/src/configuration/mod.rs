@@ -12,6 +12,7 @@
 //! | `hba`, `ident` | [`login`] | the logins of all ports |
 //! | `replicas`, `constraints`, `leader_preference` | [`placement`] | the rules for PD |
 //! | `cron.…` | [`cron`] | the scheduler |
+//! | `flaredb.disabled_shortcuts` | [`shortcuts`] | each node's [`kv::Shortcuts`] |
 //! | shares, quotas, `flaredb.session_relay` | [`tenant`] | resource groups, the reports of load |
 //! | `pgaudit.log` | [`audit`] | the ports without sessions |
 //!
@@ -23,6 +24,7 @@ mod change;
 pub mod cron;
 pub mod login;
 pub mod placement;
+pub mod shortcuts;
 pub(crate) mod stored;
 pub mod tenant;
 pub mod time_zone;
@@ -52,6 +54,8 @@ pub enum Parameter {
     Setting(Setting),
     /// A setting of the scheduler.
     Cron(CronSetting),
+    /// [`shortcuts::SETTING`].
+    DisabledShortcuts,
     /// `hba`.
     LoginRules,
     /// `ident`.
@@ -66,6 +70,7 @@ impl Parameter {
     /// Classifies a name in its canonical spelling.
     pub fn named(name: &str) -> Parameter {
         match name {
+            shortcuts::SETTING => Parameter::DisabledShortcuts,
             login::RULES_PARAMETER => Parameter::LoginRules,
             login::USER_MAPS_PARAMETER => Parameter::UserMaps,
             _ if placement::PARAMETERS.contains(&name) => Parameter::Placement,
@@ -77,7 +82,10 @@ impl Parameter {
 
     /// Returns whether SHOW and `pg_settings` have the parameter.
     pub fn is_shown(self) -> bool {
-        matches!(self, Parameter::Setting(_) | Parameter::Cron(_) | Parameter::SessionDefault)
+        matches!(
+            self,
+            Parameter::Setting(_) | Parameter::Cron(_) | Parameter::DisabledShortcuts | Parameter::SessionDefault
+        )
     }
 
     /// Returns whether the parameter stands for a file of its own in PostgreSQL.
@@ -182,6 +190,11 @@ impl Configuration {
         &self.cron
     }
 
+    /// Returns the shortcuts that are off.
+    pub(crate) fn disabled_shortcuts(&self) -> kv::ShortcutSet {
+        self.record.parameters.get(shortcuts::SETTING).map(|text| shortcuts::parse_stored(text)).unwrap_or_default()
+    }
+
     /// Returns what holds for a role and a database without values of their own.
     pub(crate) fn tenants(&self) -> TenantSettings {
         self.tenants
@@ -250,6 +263,7 @@ impl Configuration {
 fn canonical_text(name: &str, text: &str) -> SqlResult<String> {
     match Parameter::named(name) {
         Parameter::Cron(setting) => return setting.canonical(text),
+        Parameter::DisabledShortcuts => return shortcuts::canonical(text),
         Parameter::Placement => return placement::canonical(name, text),
         Parameter::LoginRules => login::check_new_rules(text)?,
         Parameter::UserMaps => login::check_new_user_maps(text)?,

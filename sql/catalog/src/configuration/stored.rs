@@ -17,7 +17,7 @@ use std::{
 use prost::Message;
 use proto::settings::{ClusterSettings, Setting};
 
-use super::{Configuration, Parameter, login::RULES_PARAMETER};
+use super::{Configuration, Parameter, login::RULES_PARAMETER, shortcuts};
 
 /// Plan advice that is stored under a name, by which sessions choose it.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -108,6 +108,10 @@ impl Version8Fields {
 impl Configuration {
     /// Returns whether nodes of cluster version 8 would obey all of it.
     pub fn fits_version_8(&self) -> bool {
+        if self.record.parameters.contains_key(shortcuts::SETTING) {
+            return false;
+        }
+
         Setting::ALL.into_iter().all(|setting| {
             let Some(value) = self.settings().get(setting) else { return true };
             let is_known = matches!(

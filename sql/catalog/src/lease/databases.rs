@@ -112,12 +112,18 @@ pub(super) struct LoadedCatalogs {
 
 impl LoadedCatalogs {
     /// Takes in an update that was committed before `at`, and that continues the versions received so far. Tells
-    /// `client` the origins of branches, before any session can see a new one.
+    /// `client` the origins of branches, before any session can see a new one, and the shortcuts that are off.
     pub(super) fn receive(&self, update: &Update, at: Timestamp, client: &kv::Client) {
         let mut change_times = self.change_times.lock();
         let mut cluster = CatalogSnapshot::clone(&self.cluster.load());
         let known_version = cluster.version;
+        let were_disabled = cluster.configuration().disabled_shortcuts();
         update.apply_to_cluster_part(&mut cluster);
+
+        let disabled = cluster.configuration().disabled_shortcuts();
+        if disabled != were_disabled {
+            client.shortcuts().set_disabled(disabled);
+        }
 
         let records = || update.after(known_version).flat_map(|version| &version.cluster);
         if update.cluster.is_some() || records().any(|record| matches!(record, Record::Database(..))) {

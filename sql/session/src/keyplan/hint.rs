@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 use catalog::{error::SqlResult, types::Datum};
-use kv::{Client, OnLocked, RowLockMode, RowStatus, Txn};
+use kv::{Client, OnLocked, RowLockMode, RowStatus, Shortcut, Txn};
 use scalar::Env;
 
 use table::{codec::IndexCodec, read::bounds::Spans};
@@ -41,7 +41,8 @@ impl<'a> HintedLookup<'a> {
             && matches!(&selector.selection.access, Access::Points(points) if points.len() == 1)
             && !state.reader.is_unpublished(selector.target.table.storage_id)
             && !txn.has_spilled()
-            && !txn.is_speculating();
+            && !txn.is_speculating()
+            && txn.client().shortcuts().is_enabled(Shortcut::Hint);
         applies.then_some(HintedLookup { selector, execution_state: state, txn })
     }
 
@@ -103,8 +104,8 @@ impl<'a> HintedLookup<'a> {
 
     /// Returns the newest version of the row under `key` as the only row, or `None` if it is absent or does not match.
     async fn read_row_if_matches_filter(&self, txn: &Txn, key: Bytes) -> SqlResult<Option<Vec<Vec<Datum>>>> {
-        let Some(value) = txn.get_alone(&key).await? else { return Ok(None) };
-        Ok(self.decode_row_if_matches_filter(key, &value).map(|row| vec![row.datums]))
+        let row = txn.get_alone(&key).await?.and_then(|value| self.decode_row_if_matches_filter(key, &value));
+        Ok(txn.client().shortcuts().record_outcome(Shortcut::Hint, row).map(|row| vec![row.datums]))
     }
 
     /// Locks the hinted row in the mode that `mode_of` gives for it, and returns its newest version. Returns
@@ -126,11 +127,11 @@ impl<'a> HintedLookup<'a> {
         // The hint has decided nothing yet: the locked version itself must match, and need the same mode.
         let value = locked_row.filter(|row| !row.skipped && row.fate == RowStatus::Same).and_then(|row| row.value);
         let row = value.and_then(|value| self.decode_row_if_matches_filter(key, &value));
-        let Some(row) = row.filter(|row| mode_of(row) == Some(mode)) else {
+        let row = row.filter(|row| mode_of(row) == Some(mode));
+        if row.is_none() {
             self.txn.restore_locks(place).await;
-            return Ok(None);
-        };
-        Ok(Some(row))
+        }
+        Ok(self.txn.client().shortcuts().record_outcome(Shortcut::Hint, row))
     }
 
     /// Decodes a row that passes the WHERE clause. An error is left for the run at a snapshot to raise. So is a row
@@ -148,11 +149,13 @@ impl<'a> HintedLookup<'a> {
 /// Returns `None` for any other plan. The plan's filter tells whether a version of that row matches.
 pub async fn guess_row_key(plan: &ReadPlan, env: &Env<'_>, client: &Client) -> Option<Bytes> {
     let index = &plan.target.indexes[plan.selection.index?];
-    if plan.is_index_only || plan.limit.is_some() {
+    if plan.is_index_only || plan.limit.is_some() || !client.shortcuts().is_enabled(Shortcut::Hint) {
         return None;
     }
 
     let Ok(Spans::Points(entry_keys)) = by_index::spans(&plan.selection.access, index.form(), env) else { return None };
     let [entry_key] = &entry_keys[..] else { return None };
-    index.row_key(entry_key, &client.get_hint(entry_key).await?).ok()
+    let entry = client.get_hint(entry_key).await?;
+    client.shortcuts().record_try(Shortcut::Hint);
+    index.row_key(entry_key, &entry).ok()
 }

@@ -350,6 +350,9 @@ impl Session {
 
             // After a speculative read from a follower, the error may be spurious. That retry needs no pause.
             let is_stale = std::mem::take(&mut self.transaction.is_speculative) && is_possible_stale_read_error(&error);
+            if is_stale {
+                self.gateway.client().shortcuts().record_fallback(kv::Shortcut::SpeculativeRow);
+            }
             let is_outcome_unknown = error.sqlstate == SqlState::TRANSACTION_RESOLUTION_UNKNOWN;
             assert!(!is_stale || !is_outcome_unknown, "a statement that may have committed never runs again");
             let may_retry = self.transaction.may_retry(&error)
@@ -690,6 +693,7 @@ impl Session {
             }
         }
         if is_hinted && rows.count == 0 {
+            self.gateway.client().shortcuts().record_fallback(kv::Shortcut::Hint);
             return Ok(None);
         }
 

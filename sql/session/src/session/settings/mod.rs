@@ -26,7 +26,7 @@ use std::{
 
 use catalog::{
     Roles,
-    configuration::{cron::CronSetting, tenant, time_zone, units},
+    configuration::{cron::CronSetting, shortcuts, tenant, time_zone, units},
     error::{Severity, SqlError, SqlResult, SqlState},
     oids,
     role::POSTGRES_OID,
@@ -270,6 +270,7 @@ const BUILTIN_SETTINGS: &[SettingDefinition] = &[
     system::define_cluster_setting(Setting::DownAfter),
     system::define_cluster_setting(Setting::SplitSize),
     system::define_cluster_setting(Setting::VerifyEvery),
+    define_setting(shortcuts::SETTING, "", SettingKind::Fixed, false),
     system::define_cron_setting(CronSetting::DatabaseName),
     system::define_cron_setting(CronSetting::EnableSuperuserJobs),
     system::define_cron_setting(CronSetting::LaunchActiveJobs),
