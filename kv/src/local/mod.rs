@@ -201,7 +201,7 @@ impl LocalStore {
 }
 
 /// Applies a proposal's batch to an engine. Must not be called concurrently.
-pub(crate) fn apply_batch(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineError> {
+pub fn apply_batch(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineError> {
     let snapshot = engine.snapshot();
     let mut ops = Vec::with_capacity(batch.ops.len());
     for op in batch.ops {

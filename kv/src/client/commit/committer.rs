@@ -261,9 +261,9 @@ pub struct Committer {
     requests_awaiting_primary: Vec<SendId>,
     protocols: Protocols,
     /// Whether async-commit prewrites were sent, so that the transaction is committed once all of them succeed.
-    is_async_commit: bool,
+    pub(super) is_async_commit: bool,
     /// Whether a leader has answered an async-commit prewrite by falling back to two-phase commit.
-    fell_back_to_2pc: bool,
+    pub(super) fell_back_to_2pc: bool,
     /// Whether the transaction has reads to validate.
     has_reads_to_validate: bool,
     /// The timestamp at which the reads were validated.

@@ -29,7 +29,7 @@ use super::{
     plan::Floor,
 };
 use crate::{
-    Error, Reply,
+    Error, Reply, Shortcut,
     client::{
         COMMIT_MEMORY, Client, Route,
         backoff::{Backoff, LARGE_WRITE_KEYS, timeout_for_attempt, write_timeout},
@@ -102,7 +102,10 @@ pub(super) async fn run_commit(params: CommitParams, mutations: Vec<Mutation>) -
                     let holds_locks = true;
                     return driver.validate_reads(commit_ts, holds_locks, deadline).await.map(|()| commit_ts);
                 }
-                Effect::Finish(outcome) => return driver.params.reads.report_to_conflict_tracker(outcome),
+                Effect::Finish(outcome) => {
+                    count_async_commit(&client, &committer);
+                    return driver.params.reads.report_to_conflict_tracker(outcome);
+                }
                 Effect::CommitRest { runs, commit_ts } => driver.spawn_commit_secondaries(runs, commit_ts),
                 Effect::Rollback { runs } => driver.spawn_rollback(runs),
                 // Finding out the outcome gets some extra time, once.
@@ -151,6 +154,15 @@ pub(super) async fn run_commit(params: CommitParams, mutations: Vec<Mutation>) -
             }
             None => {}
         }
+    }
+}
+
+fn count_async_commit(client: &Client, committer: &Committer) {
+    if committer.is_async_commit || committer.fell_back_to_2pc {
+        client.shortcuts().record_try(Shortcut::AsyncCommit);
+    }
+    if committer.fell_back_to_2pc {
+        client.shortcuts().record_fallback(Shortcut::AsyncCommit);
     }
 }
 
@@ -252,6 +264,10 @@ impl CommitDriver {
         if client.has_planted_bug(Planted::CheckLocksBeforeTimestamp) {
             client.verify_row_locks(self.params.start_ts, rows.clone(), deadline).await?;
             return client.timestamp().await;
+        }
+
+        if self.params.lock_lease_end.is_some() {
+            client.shortcuts().record_fallback(Shortcut::LockLease);
         }
 
         let ts = client.timestamp().await?;

@@ -10,7 +10,7 @@ use proto::{
 };
 
 use crate::{
-    Error, Instant,
+    Error, Instant, Shortcut,
     client::{
         Client, CommitOptions, CommitTsFloor, LockRelease, Txn,
         backoff::LARGE_WRITE_KEYS,
@@ -109,7 +109,11 @@ impl Txn {
             }
             // A lease is the leader's promise to keep a row lock for a time. With valid leases, no store need be asked.
             let client = &self.inner.client;
-            if client.oldest_lock_lease_start(&unwritten_locks, LOCK_LEASE_DURATION).is_none() {
+            let has_leases = client.shortcuts().is_enabled(Shortcut::LockLease)
+                && client.oldest_lock_lease_start(&unwritten_locks, LOCK_LEASE_DURATION).is_some();
+            if has_leases {
+                client.shortcuts().record_try(Shortcut::LockLease);
+            } else {
                 Box::pin(client.verify_row_locks(
                     self.inner.start_ts,
                     unwritten_locks,
@@ -207,6 +211,9 @@ impl Txn {
                 }
             };
             let ((read_counts, floor), lease_start) = try_join(fetch_floor, secure_leases).await?;
+            if lease_start.is_some() {
+                client.shortcuts().record_try(Shortcut::LockLease);
+            }
 
             // Only a floor that PD has issued since the start can also serve to validate the reads.
             reads.commit_begin_ts = (floor > *start_ts && floor > max_locked_commit_ts).then_some(floor);
@@ -246,9 +253,10 @@ impl Txn {
     ) -> CommitFacts {
         let client = &self.inner.client;
         let mutations = &writes.mutations;
+        let allows_leases = client.shortcuts().is_enabled(Shortcut::LockLease);
         let unwritten_locks = match lease_start {
             _ if writes.unwritten_locks.is_empty() => UnwrittenLocks::None,
-            _ if !client.can_use_lock_leases(&writes.unwritten_locks) => UnwrittenLocks::Unleasable,
+            _ if !allows_leases || !client.can_use_lock_leases(&writes.unwritten_locks) => UnwrittenLocks::Unleasable,
             Some(start) => UnwrittenLocks::Leased(client.inner.clock.now().since(start)),
             None => UnwrittenLocks::Unleased,
         };
@@ -270,7 +278,7 @@ impl Txn {
             key_bytes: mutations.iter().map(|write| write.key.len()).sum(),
             value_bytes: mutations.iter().map(|write| write.value.len()).sum(),
             has_spilled: writes.has_spilled,
-            allows_async_commit: true,
+            allows_async_commit: client.shortcuts().is_enabled(Shortcut::AsyncCommit),
             can_leader_ask_pd: client.can_leader_ask_pd(mutations),
             has_reads: !reads.spans.is_empty(),
             is_serializable: reads.conflict_tracker_registration.is_some(),
