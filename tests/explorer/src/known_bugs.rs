@@ -1,0 +1,37 @@
+//! The planted bugs that the explorer must find.
+
+use kv::planted::Planted;
+
+/// A planted bug, and where it shows.
+#[derive(Clone, Copy, Debug)]
+pub struct KnownBug {
+    /// The bug to plant in all clients and stores.
+    pub bug: Planted,
+    /// The name of a scenario that shows it.
+    pub scenario: &'static str,
+}
+
+const fn shows(scenario: &'static str, bug: Planted) -> KnownBug {
+    KnownBug { bug, scenario }
+}
+
+/// `tests/explorer/schedules` has a shortest schedule of each.
+pub const KNOWN_BUGS: &[KnownBug] = &[
+    shows("one_phase", Planted::SkipMaxTs),
+    shows("async_commit", Planted::CheckOnlyPrimary),
+    shows("async_commit", Planted::LateSecondary),
+    shows("lock_lease", Planted::CommitPastLockLease),
+    shows("lock_check", Planted::CheckLocksBeforeTimestamp),
+    shows("speculative_row", Planted::TrustSpeculativeRead),
+    shows("one_phase", Planted::LostIsRefused),
+    shows("async_commit", Planted::IgnoreLocks),
+    shows("two_phases", Planted::ShowUndecidedCommit),
+    shows("row_locks", Planted::TrustRowLocks),
+    shows("lock_lease", Planted::SkipGracePeriod),
+    shows("lock_check", Planted::TrustLostRowLocks),
+    shows("serializable", Planted::SkipValidation),
+    shows("serializable", Planted::ValidateWithoutMaxTs),
+    shows("newest_version", Planted::PassWritesInFlight),
+    shows("newest_version", Planted::ForgetNewestReads),
+    shows("speculation", Planted::IgnoreRecentWrites),
+];

@@ -1,0 +1,50 @@
+//! Runs the real transaction client and KV service through every order of the messages of a small scenario.
+//!
+//! ```text
+//!   writer 1 ─┐                  ┌─ store 1   leads region A (rows 1 and 2), follows B
+//!   writer 2 ─┼─ messages wait ──┼─ store 2   leads region B (rows 3 and 4), follows A
+//!   reader   ─┘   in `world`     └─ PD        issues timestamps
+//! ```
+//!
+//! Nothing arrives by itself. A *step* delivers one message, lets one log entry commit, or is a *fault*; then all tasks
+//! run until they wait again. A *schedule* is a sequence of steps that ends all transactions. After it the remaining
+//! messages arrive, a last transaction reads all rows, and `isolation_checker` judges what the clients have seen. A
+//! panic and a run that does not end are violations too.
+//!
+//! The simulator draws a few schedules of a large cluster from seeds. The explorer has no seed, and leaves no schedule
+//! out within its [`Bounds`].
+//!
+//! # Method
+//!
+//! A running future cannot be copied, so the search (`search`) goes back to a state by replaying the steps that led
+//! there. Two ideas of CHESS (Musuvathi and Qadeer, PLDI 2007) keep that affordable:
+//!
+//! - Each actor is deterministic, so its state is the sequence of its inputs. Schedules that differ only in the order
+//!   of steps at different actors reach the same *fingerprint*, and what follows it is explored once.
+//! - A *preemption* is a step for another client while the last one could go on. Their number can be bounded.
+//!
+//! `stateright` needs states that can be cloned and hashed, so it would check a model instead of the code. `shuttle`
+//! schedules tasks at its own locks and channels, which `kv` does not use, and has neither time nor fingerprints.
+//!
+//! # What it leaves out
+//!
+//! - Raft is a log whose entries commit in order, on both replicas at once. There are no splits and no restarts.
+//! - A task runs from one wait to the next without interruption, so races between threads do not show.
+//! - A reply arrives in the step that produces it. A late one would only delay the client's next requests.
+//! - Time stands still, except in a fault and while nothing else can happen. All clocks agree.
+//! - A client that waits for another transaction's lock asks again only after a write, a fault or a wait.
+
+mod drivers;
+mod known_bugs;
+mod program;
+mod run;
+mod scenarios;
+mod search;
+mod step;
+mod world;
+
+pub use self::{
+    known_bugs::{KNOWN_BUGS, KnownBug},
+    scenarios::{SCENARIOS, Scenario},
+    search::{Bounds, Counterexample, Exploration, explore},
+};

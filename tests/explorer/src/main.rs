@@ -1,0 +1,67 @@
+//! `flaredb-explorer`: explores scenarios, and prints a shortest schedule of each violation.
+
+use std::process::ExitCode;
+
+use clap::Parser;
+use explorer::{Bounds, SCENARIOS, explore};
+use kv::planted::PlantedSlot;
+
+/// Runs the transaction client and the KV service through every order of the messages of small scenarios.
+#[derive(Parser)]
+#[command(name = "./dev explore")]
+struct Arguments {
+    /// Only this scenario [default: all]
+    #[arg(long, value_parser = Vec::from_iter(SCENARIOS.iter().map(|scenario| scenario.name)))]
+    scenario: Option<String>,
+    /// The most faults in a schedule
+    #[arg(long, default_value_t = 1)]
+    faults: u8,
+    /// The most steps for another client while the last one could go on
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(..100))]
+    preemptions: u8,
+    /// No bound on preemptions
+    #[arg(long, conflicts_with = "preemptions")]
+    every_order: bool,
+    /// Plants a bug, such as SkipMaxTs, and explores the scenario that shows it unless another is named
+    #[cfg(feature = "planted-bugs")]
+    #[arg(long, value_parser = parse_bug)]
+    bug: Option<explorer::KnownBug>,
+}
+
+#[cfg(feature = "planted-bugs")]
+fn parse_bug(name: &str) -> Result<explorer::KnownBug, String> {
+    let bugs = explorer::KNOWN_BUGS;
+    let found = bugs.iter().find(|known| format!("{:?}", known.bug).eq_ignore_ascii_case(name));
+    found.copied().ok_or_else(|| format!("there are {:?}", Vec::from_iter(bugs.iter().map(|known| known.bug))))
+}
+
+impl Arguments {
+    /// Returns the bug to plant, and the only scenario to explore, if any.
+    fn plant_and_scenario(&self) -> (PlantedSlot, Option<&str>) {
+        #[cfg(feature = "planted-bugs")]
+        if let Some(known) = self.bug {
+            return (PlantedSlot::of(known.bug), self.scenario.as_deref().or(Some(known.scenario)));
+        }
+        (PlantedSlot::default(), self.scenario.as_deref())
+    }
+}
+
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    let (plant, only) = arguments.plant_and_scenario();
+    let preemptions = (!arguments.every_order).then_some(arguments.preemptions);
+    let bounds = Bounds { faults: arguments.faults, preemptions };
+
+    let mut exit_code = ExitCode::SUCCESS;
+    for scenario in SCENARIOS.iter().filter(|scenario| only.is_none_or(|name| name == scenario.name)) {
+        let found = explore(scenario, bounds, plant);
+        let verdict = if found.counterexample.is_some() { "VIOLATED" } else { "holds" };
+        println!("{}: {verdict}; {} schedules, {} states, {bounds}", scenario.name, found.schedules, found.states);
+
+        if let Some(counterexample) = found.counterexample {
+            println!("{counterexample}");
+            exit_code = ExitCode::FAILURE;
+        }
+    }
+    exit_code
+}

@@ -1,0 +1,123 @@
+//! The scenarios. Each sets writers that take one path of the commit against each other, and against a reader.
+
+use isolation_checker::Level;
+use kv::{RowLockMode, Shortcut};
+
+use crate::{
+    program::{
+        Action::{self, Append, AppendToFollowerRow, Lock, LockAndAppend, Read, ReadFresh},
+        Mode::{self, Block, Serializable, Speculative, Statement, Untimestamped},
+        Program,
+    },
+    world::STORES,
+};
+
+/// A few transactions, and what they are promised.
+#[derive(Debug)]
+pub struct Scenario {
+    /// The name that `--scenario` takes.
+    pub name: &'static str,
+    /// The isolation level that the history must have, together with the order of real time.
+    pub(crate) level: Level,
+    pub(crate) disabled_shortcuts: &'static [Shortcut],
+    pub(crate) programs: &'static [Program],
+}
+
+const fn client(name: &'static str, mode: Mode, actions: &'static [Action]) -> Program {
+    Program { name, mode, node: None, actions }
+}
+
+/// Puts a client on the node of the store with this index.
+const fn on_node(index: usize, program: Program) -> Program {
+    Program { node: Some(STORES[index]), ..program }
+}
+
+/// Reads a row of each region, one after the other, so that a commit can fall between the two.
+const READER: Program = client("reader", Statement, &[Read(&[3]), Read(&[1])]);
+
+/// Both writers append to a row of each region.
+const TWO_REGIONS: &[Program] =
+    &[client("writer 1", Statement, &[Append(&[1, 3])]), client("writer 2", Block, &[Append(&[1, 3])]), READER];
+
+/// Writer 1 adds a child (row 3) under a lock on its parent (row 1). Writer 2 changes the parent after a look at the
+/// child. Only the row lock keeps them from a write skew.
+const FOREIGN_KEY: &[Program] = &[
+    client("writer 1", Statement, &[Lock(1, RowLockMode::KeyShare), LockAndAppend(3)]),
+    client("writer 2", Block, &[LockAndAppend(1), ReadFresh(3)]),
+];
+
+/// All scenarios.
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "one_phase",
+        level: Level::RepeatableRead,
+        disabled_shortcuts: &[],
+        programs: &[
+            client("writer 1", Statement, &[Append(&[1, 2])]),
+            client("writer 2", Block, &[Append(&[1])]),
+            client("reader", Statement, &[Read(&[1]), Read(&[2])]),
+        ],
+    },
+    Scenario { name: "async_commit", level: Level::RepeatableRead, disabled_shortcuts: &[], programs: TWO_REGIONS },
+    Scenario {
+        name: "two_phases",
+        level: Level::RepeatableRead,
+        disabled_shortcuts: &[Shortcut::AsyncCommit],
+        programs: TWO_REGIONS,
+    },
+    Scenario {
+        name: "row_locks",
+        level: Level::Serializable,
+        disabled_shortcuts: &[],
+        programs: &[
+            client("writer 1", Statement, &[LockAndAppend(1), LockAndAppend(3)]),
+            client("writer 2", Statement, &[LockAndAppend(3)]),
+            READER,
+        ],
+    },
+    Scenario { name: "lock_lease", level: Level::Serializable, disabled_shortcuts: &[], programs: FOREIGN_KEY },
+    Scenario {
+        name: "lock_check",
+        level: Level::Serializable,
+        disabled_shortcuts: &[Shortcut::LockLease],
+        programs: FOREIGN_KEY,
+    },
+    Scenario {
+        name: "serializable",
+        level: Level::Serializable,
+        disabled_shortcuts: &[],
+        programs: &[
+            on_node(0, client("writer 1", Serializable, &[Read(&[3]), Append(&[1])])),
+            on_node(1, client("writer 2", Serializable, &[Read(&[1]), Append(&[3])])),
+        ],
+    },
+    Scenario {
+        name: "newest_version",
+        level: Level::Serializable,
+        disabled_shortcuts: &[],
+        programs: &[
+            client("writer", Statement, &[Append(&[1, 3])]),
+            client("reader 1", Untimestamped, &[Read(&[1])]),
+            client("reader 2", Untimestamped, &[Read(&[3])]),
+        ],
+    },
+    Scenario {
+        name: "speculative_row",
+        level: Level::Serializable,
+        disabled_shortcuts: &[],
+        programs: &[
+            on_node(1, client("writer 1", Statement, &[AppendToFollowerRow(1)])),
+            client("writer 2", Statement, &[LockAndAppend(1)]),
+            client("reader", Untimestamped, &[Read(&[1])]),
+        ],
+    },
+    Scenario {
+        name: "speculation",
+        level: Level::Serializable,
+        disabled_shortcuts: &[],
+        programs: &[
+            on_node(1, client("writer 1", Speculative, &[Lock(1, RowLockMode::KeyShare), LockAndAppend(3)])),
+            client("writer 2", Block, &[LockAndAppend(1), ReadFresh(3)]),
+        ],
+    },
+];
