@@ -26,6 +26,9 @@ fn documents_are_there() {
         "docs/reference/differences.md",
         "docs/reference/flaredb-sql.md",
         "docs/operate/runbook.md",
+        "docs/start/glossary.md",
+        "docs/reference/maturity.md",
+        "docs/internals/decisions.md",
         "docs/internals/statement.md",
         "docs/internals/formats.md",
     ] {

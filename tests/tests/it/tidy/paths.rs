@@ -3,7 +3,7 @@
 //! A path may leave out its beginning: `rpc::frames` stands for `server::rpc::frames`, and `retry.rs` for any file of
 //! that name. The changelog is exempt, because it describes the past.
 
-use std::sync::LazyLock;
+use std::{collections::HashSet, sync::LazyLock};
 
 use regex::Regex;
 use tests::source::{self, SourceFile};
@@ -12,6 +12,16 @@ use super::none;
 
 /// Text that looks like a path of the repository, but is a placeholder or belongs to another project.
 const EXEMPT: &[&str] = &["tests/formats/RELEASE"];
+
+/// The pages that name tests and planted bugs as evidence.
+const PAGES_WITH_EVIDENCE: &[&str] = &[
+    "docs/internals/commit.md",
+    "docs/internals/leases.md",
+    "docs/internals/placement.md",
+    "docs/internals/rules.md",
+    "docs/internals/speculation.md",
+    "docs/reference/maturity.md",
+];
 
 static RUST_PATH: LazyLock<Regex> = LazyLock::new(|| pattern(r"^\w+(?:::\w+)+$"));
 static RELATIVE_PATH: LazyLock<Regex> = LazyLock::new(|| pattern(r"^[\w.][\w./-]*$"));
@@ -33,6 +43,35 @@ fn documents_name_no_stale_paths() {
         }
     }
     none("paths that do not exist", findings);
+}
+
+#[test]
+fn the_tests_and_planted_bugs_that_pages_name_exist() {
+    let files = source::files();
+    let mut declared_names = HashSet::new();
+    for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
+        declared_names.extend(file.text.lines().filter_map(declared_name));
+    }
+
+    // A test's name has at least four words, and a planted bug's at least two.
+    let evidence = pattern(r"^(?:[a-z0-9]+(?:_[a-z0-9]+){3,}|(?:[A-Z][a-z]+){2,})$");
+    let mut findings = Vec::new();
+    for page in files.iter().filter(|file| PAGES_WITH_EVIDENCE.contains(&file.path.as_str())) {
+        let code_spans = page.text.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
+        for name in code_spans.filter(|span| evidence.is_match(span) && !declared_names.contains(span)) {
+            findings.push(format!("{}: {name}", page.path));
+        }
+    }
+    none("tests and planted bugs that do not exist", findings);
+}
+
+/// Returns the name of the private function, or of the variant without fields, that `line` may declare.
+fn declared_name(line: &str) -> Option<&str> {
+    let line = line.trim_start();
+    match line.strip_prefix("async fn ").or_else(|| line.strip_prefix("fn ")) {
+        Some(signature) => signature.split('(').next(),
+        None => line.strip_suffix(','),
+    }
 }
 
 #[test]
