@@ -6,6 +6,8 @@ use proto::{
     wire::{KeyError, LockRecord, key_error::Kind},
 };
 
+use crate::concurrency::deadlock::Deadlock;
+
 /// Why a read, a write or a commit did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -33,7 +35,7 @@ pub enum Error {
     LockTimeout,
     /// The transaction was chosen as the victim of a deadlock.
     #[error("transactions wait for each other in a circle")]
-    Deadlock(Box<crate::deadlock::Deadlock>),
+    Deadlock(Box<Deadlock>),
     /// An insert has failed because its key already has a value.
     #[error("key {} already exists", hex(key))]
     AlreadyExists {
@@ -154,7 +156,7 @@ pub(crate) fn format_key_ids(key: &[u8]) -> String {
 /// Formats a key for messages: hexadecimal, truncated to 32 bytes.
 pub(crate) fn hex(key: &[u8]) -> String {
     const MAX_SHOWN_KEY_BYTES: usize = 32;
-    let mut text: String = key.iter().take(MAX_SHOWN_KEY_BYTES).map(|b| format!("{b:02x}")).collect();
+    let mut text = hex::encode(&key[..key.len().min(MAX_SHOWN_KEY_BYTES)]);
     if key.len() > MAX_SHOWN_KEY_BYTES {
         text.push('…');
     }

@@ -5,13 +5,33 @@
 //!   ───────                                        ─────────────────────────
 //!   Client ─ begin ─► Txn                          Service
 //!     │      snapshot at a timestamp of PD           │ latches      one writer of a key at a time
-//!     │      writes buffered                         │ concurrency  one-round commits above all reads
+//!     │      writes buffered                         │ memory locks one-round commits above all reads
 //!     │                                              ▼
 //!   region_map ─ committer ─ resolver ══ Rpc ══►  txn, mvcc        (snapshot, request) → (batch, response)
 //!     where       how          what others           │
 //!                              left behind           ▼
 //!                                                  RegionStore      snapshot, propose: `raftstore`
 //! ```
+//!
+//! # The folders
+//!
+//! Each imports only from the rows below it. Its `mod.rs` says what is inside, and is the way in.
+//!
+//! | Folder | Subject |
+//! |---|---|
+//! | [`space`], [`local`] | The namespaces of the public KV service; a whole kv layer in one process, for tests |
+//! | [`service`] | The store's half: answers the requests about the regions that it leads |
+//! | [`client`] | The gateway's half: [`Client`] routes requests, and [`Txn`] reads, writes, locks and commits |
+//! | [`caches`] | Rows, column blocks and vector graphs in a store's memory |
+//! | [`feed`], [`sequence`] | The logic of the change feed, and of sequences |
+//! | [`runtime`] | The traits of drivers, supervision, background jobs, and the accounts of tenants |
+//! | [`storage`] | The formats of versions and locks, the commands that write them, and garbage collection |
+//! | [`concurrency`] | Latches, row locks, deadlocks, and the order of reads and commits |
+//!
+//! Only the client, the service and what is above them send requests or write. Each of the two has three layers of
+//! files: plain state, then the structs that hold it, then the operations.
+//!
+//! # The protocol
 //!
 //! The protocol is Percolator with later optimizations. A transaction reads a snapshot and commits its writes
 //! atomically, unless another transaction has committed one of the same keys since that snapshot. This is snapshot
@@ -22,25 +42,27 @@
 //!   snapshot for every statement, this gives READ COMMITTED. Waits are reported to PD's node, which detects deadlocks
 //!   ([`deadlock`]).
 //! - **All keys in one region**: one round trip. The leader checks for conflicts, chooses the commit timestamp and
-//!   replicates the versions (1PC). `concurrency` keeps that timestamp above every snapshot read on the store.
+//!   replicates the versions (1PC). `memory_locks.rs` keeps that timestamp above every snapshot read on the store.
 //! - **Several regions**: each region gets locks that carry the new values. With up to 256 keys, the transaction is
-//!   committed once all locks are written (async commit, [`txn`]): each leader returns a timestamp above all reads it
-//!   has served, and the highest is the commit timestamp. With more keys, the commit point is the primary lock, which
-//!   is turned into a version at a timestamp from PD. In both cases the other locks are committed in the background. A
-//!   long value passes through the Raft log once: the commit copies it from its lock.
+//!   committed once all locks are written (async commit, [`storage::txn`]): each leader returns a timestamp above all
+//!   reads it has served, and the highest is the commit timestamp. With more keys, the commit point is the primary
+//!   lock, which is turned into a version at a timestamp from PD. In both cases the other locks are committed in the
+//!   background. A long value passes through the Raft log once: the commit copies it from its lock.
 //! - **Transactions too large for the gateway's memory** spill writes to the stores as locks, in numbered parts, and
 //!   read them from there. Writes carry generations, so that ROLLBACK TO can drop some. The client remembers ranges
 //!   instead of keys, and resolves the locks by range. Readers do not wait for such locks: they push the commit
-//!   timestamp above their snapshot ([`client`], `spill.rs`; [`mvcc::spilled`]).
+//!   timestamp above their snapshot ([`client`], `commit/spill`; [`mvcc::spilled`]).
 //! - **Run locks**: the locks of a large transaction are packed, a thousand in one record, and each replica unpacks them
-//!   into versions ([`txn`], `runs.rs`). Sorted writes skip the buffer and the row locks too (`sorted_writes.rs`).
+//!   into versions ([`storage::txn`], `runs.rs`). Sorted writes skip the buffer and the row locks too
+//!   (`sorted_writes.rs`).
 //! - **Prepared transactions** are spilled ones whose primary lock never expires, so that any client can finish them
 //!   ([`client`], `prepared.rs`). Their row locks without writes are stored too ([`mvcc::durable_row_lock`]).
-//! - **Serializable transactions** record their reads ([`client`], `read_set.rs`). At COMMIT they take a timestamp from
-//!   PD, the leaders validate that the reads are unchanged at that timestamp ([`txn`], `validate.rs`), and the writes
-//!   commit at exactly that timestamp. So each transaction appears to happen at one instant between its start and its
-//!   end. If reads and writes are in one region, the 1PC also validates. Read-only transactions need no validation. If
-//!   its reads have changed, a transaction may still take an earlier position in the serial order (`reorder.rs`).
+//! - **Serializable transactions** record their reads (`read_set.rs`). At COMMIT they take a timestamp from
+//!   PD, the leaders validate that the reads are unchanged at that timestamp ([`storage::txn`], `validate.rs`), and the
+//!   writes commit at exactly that timestamp. So each transaction appears to happen at one instant between its start
+//!   and its end. If reads and writes are in one region, the 1PC also validates. Read-only transactions need no
+//!   validation. If its reads have changed, a transaction may still take an earlier position in the serial order
+//!   (`reorder.rs`).
 //! - **A single read by key** needs no timestamp: the leader returns the newest version, and keeps the read ordered
 //!   with transactions (`newest.rs`).
 //! - **Index lookups**: on a node without replicas, a read of index entries also brings the rows that the same store
@@ -50,7 +72,7 @@
 //!   versions at one timestamp, without locks or conflict checks ([`client`], `load.rs`).
 //! - **Lock resolution**: a client that finds a lock checks its primary. It applies the outcome if there is one, and
 //!   otherwise waits. After the TTL (by PD's time) it ends the transaction: it rolls it back, or commits it if it is an
-//!   async commit with all locks written ([`txn`]).
+//!   async commit with all locks written ([`storage::txn`]).
 //! - **Historical reads** are served by any replica that has all commits up to the read's timestamp. Leaders publish
 //!   such a timestamp every half second, one second behind PD's time ([`service`], `follower_read.rs`), and clients ask
 //!   their own node's store first ([`client`], `follower_read.rs`).
@@ -60,80 +82,58 @@
 //!   resolved, and obsolete versions are deleted through the Raft log ([`gc`]). Each client reports its oldest
 //!   transaction, which holds the safe point back.
 //! - **Overload**: writes are delayed while compaction or a follower is behind (`flow_control.rs`), and a node's
-//!   background jobs take turns in batches ([`jobs`]). Each tenant waits only for its own share ([`resource_group`]).
+//!   background jobs take turns in batches ([`JobScheduler`]). Each tenant waits only for its own share
+//!   ([`resource_group`]).
 //! - **Lost responses**: requests are idempotent, so the client sends them again. If the outcome of a commit can't be
 //!   learnt before the deadline, it is reported as unknown, never as a failure ([`client::commit::committer`]).
 //!
-//! These modules are pure (no clock, no lock, no `async`): [`blocks`], [`graphs`], [`row_cache`], [`codec`], [`mvcc`],
-//! [`txn`], [`gc`], [`latch`], [`row_locks`], [`deadlock`], [`client::region_map`], [`client::commit::committer`],
-//! `client::serializable::read_set`, [`feed`]. [`Service`] and [`Client`] do the waiting and sending for them.
-//!
 //! This crate knows nothing of SQL rows or tables, and opens no sockets.
 
-pub mod blocks;
+pub mod caches;
 pub mod client;
-pub mod codec;
-mod concurrency;
-pub mod critical_path;
-pub mod deadlock;
-pub mod driver;
+pub mod concurrency;
 mod error;
 pub mod feed;
-mod flow_control;
-pub mod gc;
 #[cfg(test)]
 mod golden;
-pub mod graphs;
-pub mod jobs;
-pub mod latch;
 pub mod local;
-pub mod mvcc;
-mod newest;
-mod packed;
 pub mod planted;
-pub mod resource_group;
-pub mod row_cache;
-pub mod row_locks;
+mod protocol;
+pub mod runtime;
 pub mod sequence;
 pub mod service;
 mod shortcut;
-mod sorted_run;
 pub mod space;
-pub mod store;
-pub mod supervisor;
-mod table_claims;
-pub mod txn;
+pub mod storage;
 
-pub use blocks::BlockLimits;
+pub use caches::{
+    blocks::BlockLimits,
+    graphs::{DistanceToQuery, EntrySink, KeyTest, VectorGraph, VectorSearch},
+    row_cache::{RowCacheLimits, SHORT_SCAN_ROWS},
+};
 pub use client::{
-    COMMIT_MEMORY, ChildScan, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows,
-    EntryLocks, FillKind, FillSource, IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow, OnLocked, OwnChange,
-    Page, PairedTxnId, PrefetchPlan, PreparedState, PreparedTxn, PreparingTxn, ReadBarrier, RegionRoute, ReinsertedKey,
-    RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation,
-    SubstituteSnapshot, Txn, WriteQuota,
+    COMMIT_MEMORY, ChangeScan, ChildScan, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor,
+    DetachedRows, EntryLocks, FillKind, FillSource, IndexLayout, LockOrder, LockPlace, LockRelease, LockedRow,
+    OnLocked, OwnChange, Page, PairedTxnId, PrefetchPlan, PreparedState, PreparedTxn, PreparingTxn, ReadBarrier,
+    RegionRoute, ReinsertedKey, RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions,
+    SpanPage, Speculation, SubstituteSnapshot, Txn, WriteQuota,
 };
-pub use driver::{
-    CachedPage, CachedRead, Clock, EntryKeys, GatewayService, Pd, PdError, Reply, RowTest, Rpc, RpcError, ScanChunk,
-    ScanSink, Spawn, StoreScan,
-};
+pub use concurrency::{deadlock, row_locks};
 pub use error::Error;
-pub use feed::{Change, ChangeScan, FeedLimits, FeedOptions};
-pub use flow_control::Replication;
-pub use graphs::{DistanceToQuery, EntrySink, KeyTest, VectorGraph, VectorSearch};
-pub use jobs::{Job, JobKind, JobScheduler};
-pub use packed::PackedRows;
+pub use feed::{Change, FeedLimits, FeedOptions};
 pub use proto::wire::RowLockMode;
 pub use raftstore::Backoff;
-/// Monotonic time, with which the SQL layer measures its leases and timeouts.
-pub use raftstore::{Instant, MonotonicClock};
-pub use row_cache::{RowCacheLimits, SHORT_SCAN_ROWS};
+pub use runtime::{
+    CachedPage, CachedRead, Clock, EntryKeys, GatewayService, Job, JobKind, JobScheduler, Pd, PdError, Reply, RowTest,
+    Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan, Supervise, critical_path, resource_group, supervisor,
+};
 pub use service::{
-    CacheLimits, CachedReadCounts, FollowerReads, QuiesceGuard, ReadLeaseLimits, SequenceFlushGuard, Service,
+    CacheLimits, CachedReadCounts, FollowerReads, QuiesceGuard, ReadLeaseLimits, RegionStore, Replication,
+    SequenceFlushGuard, Service,
 };
 pub use shortcut::{Shortcut, ShortcutSet, Shortcuts};
-pub use sorted_run::{SortedRun, SortedRunBuilder};
 pub use space::{Namespaces, SpaceError};
-pub use store::RegionStore;
-pub use supervisor::Supervise;
-pub use table_claims::TableClaims;
-pub use txn::sorted_writes::SortedWrite;
+pub use storage::{PackedRows, SortedRun, SortedRunBuilder, SortedWrite, TableClaims, codec, gc, mvcc};
+
+/// Monotonic time, with which the SQL layer measures its leases and timeouts.
+pub use raftstore::{Instant, MonotonicClock};

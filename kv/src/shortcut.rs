@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 /// A faster way to read or to commit. `docs/internals/statement.md` says what each one gains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortcut {
-    /// A store answers from its [`crate::row_cache`].
+    /// A store answers from its [`crate::caches::row_cache`].
     RowCache,
     /// The gateway reads its own store's row cache by a function call.
     CachedRead,

@@ -20,11 +20,12 @@ use raftstore::Instant;
 
 use super::{
     Client,
-    active_timestamps::TimestampGuard,
-    backoff::{Backoff, FIRST_ATTEMPT_TIMEOUT},
     locks::resolver::{LOCKS_PER_RESOLVE_BATCH, TxnOutcome},
-    read::{unexpected_key_error, unexpected_response_error},
-    route::Deadline,
+    routing::{
+        backoff::{Backoff, FIRST_ATTEMPT_TIMEOUT},
+        route::{Deadline, unexpected_key_error, unexpected_response_error},
+    },
+    txn::active_timestamps::TimestampGuard,
 };
 use crate::{
     Error,
@@ -237,7 +238,7 @@ impl ChangeIntervalReader {
     /// Refuses an `until` that PD has not reached, because later commits could then take lower timestamps.
     async fn reject_future_end_ts(&self) -> Result<(), Error> {
         let until = self.remaining_query.until_commit_ts;
-        let recent = self.client.inner.last_replies.pd_timestamp.lock().0;
+        let recent = self.client.inner.newest_pd_timestamp.lock().0;
         let now = if until <= recent { recent } else { self.client.timestamp().await? };
         if until > now {
             return Err(Error::BadTimestamp(format!("{until} is in the future: PD is at {now}")));

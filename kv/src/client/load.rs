@@ -10,11 +10,14 @@ use proto::{
 };
 
 use super::{
-    Client, Route, ScanOptions, Txn,
-    backoff::Backoff,
+    Client, ScanOptions, Txn,
     commit::driver::MAX_REQUEST_BYTES,
     locks::resolver::LockResolveState,
-    read::{follower_read::ReadSource, unexpected_key_error, unexpected_response_error},
+    routing::{
+        backoff::Backoff,
+        region_map::Route,
+        route::{ReadSource, unexpected_key_error, unexpected_response_error},
+    },
 };
 use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
 

@@ -8,8 +8,10 @@ use proto::{
 
 use super::{
     Client,
-    backoff::Backoff,
-    read::{follower_read::ReadSource, unexpected_key_error, unexpected_response_error},
+    routing::{
+        backoff::Backoff,
+        route::{ReadSource, unexpected_key_error, unexpected_response_error},
+    },
 };
 use crate::{Error, error::KeyErrorClass};
 
@@ -28,7 +30,7 @@ impl Client {
 
                 match response.error.map(KeyErrorClass::from) {
                     None => {
-                        let mut sequence_ts = self.inner.last_replies.sequence_ts.lock();
+                        let mut sequence_ts = self.inner.newest_sequence_ts.lock();
                         sequence_ts.0 = sequence_ts.0.max(response.state.as_ref().map_or(0, |state| state.stored_ts));
                         return Ok(response.state);
                     }

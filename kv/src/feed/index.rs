@@ -6,8 +6,8 @@ use proto::{KeyRange, Timestamp};
 use raftstore::{Instant, engine::WriteOp};
 
 use super::{
-    FeedLimits, FeedQuery,
     lock_index::LockIndex,
+    query::{FeedLimits, FeedQuery},
     version_log::{IntervalVersionLocations, VersionLog},
 };
 

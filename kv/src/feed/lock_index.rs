@@ -19,8 +19,8 @@ use raftstore::engine::{
     run::{Run, lock_cursor},
 };
 
-use super::{FeedQuery, range_set::RangeSet};
-use crate::mvcc::{
+use super::{query::FeedQuery, range_set::RangeSet};
+use crate::storage::mvcc::{
     MvccError, Reader,
     lock::{self, PendingChange},
 };
@@ -96,7 +96,7 @@ impl LockIndex {
                 // Many locks of one transaction that are packed into one record are tracked by their key range.
                 _ if let Some(run) = Run::written_by(op) => {
                     runs.push(ConsecutiveLocks {
-                        owner: crate::txn::runs::run_owner_start_ts(&run.key),
+                        owner: crate::storage::txn::runs::run_owner_start_ts(&run.key),
                         first_key: run.first_key(),
                         last_key: run.last_key().into(),
                     });

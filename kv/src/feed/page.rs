@@ -8,14 +8,14 @@ use proto::{
 use raftstore::engine::{Cursor, Snapshot};
 
 use super::{
-    FeedLimits, FeedQuery,
     lock_index::{BlockingLockSearch, PageEnd, PossibleLockLocations, ScannedLockRange},
+    query::{FeedLimits, FeedQuery},
     range_set::RangeSet,
     version_log::{ChunkMergeCursor, IntervalVersionLocations},
 };
-use crate::{
+use crate::storage::{
     codec,
-    mvcc::{MvccError, Version, WriteKind, scan::STEPS_BEFORE_SEEK},
+    mvcc::{MvccError, Version, WriteKind, version_cursor::STEPS_BEFORE_SEEK},
 };
 
 /// The number of records that the cursor steps over on its way to a listed version, before it seeks. Listed versions

@@ -7,8 +7,8 @@ use proto::{
     wire::{FeedResponse, LockRecord, RegionFeedPage},
 };
 
-use super::{Change, range_set::RangeSet};
-use crate::codec;
+use super::{query::Change, range_set::RangeSet};
+use crate::storage::codec;
 
 /// The result of one round of requests.
 #[derive(Debug, Default)]

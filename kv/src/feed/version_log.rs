@@ -12,8 +12,8 @@ use std::{
 use proto::{Cf, Timestamp, keyspace::PD_KEYSPACE};
 use raftstore::engine::WriteOp;
 
-use super::{FeedQuery, range_set::RangeSet, zone_map::ZoneMap};
-use crate::codec;
+use super::{query::FeedQuery, range_set::RangeSet, zone_map::ZoneMap};
+use crate::storage::codec;
 
 /// The size of a full chunk, in bytes. Each request examines the whole of the newest chunk, while writers wait.
 const MAX_CHUNK_BYTES: usize = 128 << 10;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use proto::{KeyRange, Timestamp, keyspace};
 
 use super::range_set::RangeSet;
-use crate::codec;
+use crate::storage::codec;
 
 /// Maximum number of zones. Beyond it neighbours are joined, which keeps an insertion into the list cheap.
 const MAX_ZONES: usize = 8192;

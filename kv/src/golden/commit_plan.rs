@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
 
-use super::{Outcome, key, rest};
+use super::script::{Outcome, key, rest};
 use crate::client::commit::plan::{CommitFacts, CommitPlan, UnwrittenLocks, plan_commit};
 
 pub(super) struct Script;
 
-impl super::Script for Script {
+impl super::script::Script for Script {
     /// Script command: `plan FACT… [keys=N] [key_bytes=N] [value_bytes=N] [lease_ms=AGE]`.
     fn command(&mut self, _: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let mut facts = CommitFacts {

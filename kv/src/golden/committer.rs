@@ -9,7 +9,7 @@ use proto::{
     wire::{LockRecord, Mutation},
 };
 
-use super::{Outcome, key, next, rest};
+use super::script::{Outcome, key, next, rest};
 use crate::{
     Error,
     client::commit::committer::{Committer, Effect, Event, MutationRange, Protocol, Protocols, RetryState},
@@ -21,7 +21,7 @@ pub(super) struct Script {
     committer: Option<Committer>,
 }
 
-impl super::Script for Script {
+impl super::script::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         if name == "begin" {
             // Script command: `begin KEY… [long=true] [reads=true]`. With `long`, the keys are too large for an async

@@ -7,8 +7,8 @@ use goldenscript::ArgumentConsumer;
 use proto::Timestamp;
 use raftstore::Instant;
 
-use super::{Outcome, next, rest};
-use crate::{deadlock::Detector, row_locks::WaitEdge};
+use super::script::{Outcome, next, rest};
+use crate::concurrency::{deadlock::Detector, row_locks::WaitEdge};
 
 #[derive(Default)]
 pub(super) struct Script {
@@ -16,7 +16,7 @@ pub(super) struct Script {
     now: Instant,
 }
 
-impl super::Script for Script {
+impl super::script::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         match name {
             // Script command: `pass MS` advances the clock.

@@ -2,15 +2,15 @@
 
 use goldenscript::ArgumentConsumer;
 
-use super::{Outcome, next, rest};
-use crate::latch::Latches;
+use super::script::{Outcome, next, rest};
+use crate::concurrency::latch::Latches;
 
 #[derive(Default)]
 pub(super) struct Script {
     latches: Latches,
 }
 
-impl super::Script for Script {
+impl super::script::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let id = next(args, "command")?;
         match name {

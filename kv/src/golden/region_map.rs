@@ -3,8 +3,8 @@
 use goldenscript::ArgumentConsumer;
 use proto::{Epoch, KeyRange, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term, wire::RegionError};
 
-use super::{Outcome, key, next};
-use crate::client::region_map::{RegionMap, Route};
+use super::script::{Outcome, key, next};
+use crate::client::routing::region_map::{RegionMap, Route};
 
 /// The script's state: a region map, and the route that the last `locate` command returned.
 #[derive(Default)]
@@ -37,7 +37,7 @@ impl Script {
     }
 }
 
-impl super::Script for Script {
+impl super::script::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         match name {
             // Script command: `learn REGION [leader=STORE] [term=]` adds a region to the map.

@@ -7,8 +7,10 @@ use goldenscript::ArgumentConsumer;
 use proto::{RegionId, Term, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
 
-use super::{Outcome, key, next, rest};
-use crate::row_locks::{AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, StoredLock, Waiter};
+use super::script::{Outcome, key, next, rest};
+use crate::concurrency::row_locks::{
+    AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, StoredLock, WaitEdge, Waiter,
+};
 
 /// The script's state. Locks live for 10 ms. The region defaults to 2 and the term to 5.
 #[derive(Default)]
@@ -42,7 +44,7 @@ fn show(grants: Vec<Grant>) -> Vec<String> {
 
 impl Script {
     fn waits(&self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let wait = |wait: crate::row_locks::WaitEdge| {
+        let wait = |wait: WaitEdge| {
             format!("{} waits for {} at {}", wait.waiter.0, wait.holder.0, String::from_utf8_lossy(&wait.key))
         };
 
@@ -56,7 +58,7 @@ impl Script {
     }
 }
 
-impl super::Script for Script {
+impl super::script::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let scope = parse_scope(args)?;
         if name == "pass" {

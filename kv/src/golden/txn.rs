@@ -18,16 +18,19 @@ use raftstore::engine::{
     run::{self, Run},
 };
 
-use super::{Outcome, key, next, rest};
+use super::script::{Outcome, key, next, rest};
 use crate::{
-    SortedWrite, codec, local,
-    mvcc::{
-        BypassedLocks, Reader, Version, WriteKind,
-        lock::{self, LockCfRecord},
-        scan::{PageEnd, ScanSpec, scan_page},
-        spilled::SpillHistory,
+    SortedWrite, local,
+    storage::{
+        codec,
+        mvcc::{
+            BypassedLocks, Reader, Version, WriteKind,
+            lock::{self, LockCfRecord},
+            scan::{PageEnd, ScanSpec, scan_page},
+            spilled::SpillHistory,
+        },
+        txn::{self, PrewriteMode},
     },
-    txn::{self, PrewriteMode},
 };
 
 /// The script's state: an in-memory engine.
@@ -36,7 +39,7 @@ pub(super) struct Script {
     engine: MemoryEngine,
 }
 
-impl super::Script for Script {
+impl super::script::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let snapshot = self.engine.snapshot();
         let reader = Reader::new(snapshot.as_ref());

@@ -10,7 +10,7 @@ use proto::{
 
 use super::*;
 use crate::{
-    CacheLimits, CommitOptions, ReadLeaseLimits, SortedRunBuilder, planted::PlantedSlot, service::READ_LEASE_DURATION,
+    CacheLimits, CommitOptions, ReadLeaseLimits, SortedRunBuilder, planted::PlantedSlot, protocol::READ_LEASE_DURATION,
 };
 
 const TABLE_ID: u64 = FIRST_USER_TABLE;

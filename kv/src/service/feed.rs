@@ -10,12 +10,12 @@ use proto::{
 };
 use raftstore::{RegionSnapshot, ReplicaView, Role, Target, engine::Snapshot};
 
-use super::{RequestContext, read::reply_with_body};
+use super::request::{RequestContext, reply_with_body};
 use crate::{
     Reply,
     feed::{FeedQuery, lock_index::PossibleLockLocations, page::PageReader, range_set::RangeSet},
-    mvcc::MvccError,
     planted::Planted,
+    storage::mvcc::MvccError,
 };
 
 /// How long a request for all regions waits for writes in flight. A region that takes longer is left out, so that it

@@ -18,6 +18,8 @@
 
 pub mod keys;
 pub mod lww;
+#[cfg(test)]
+mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -26,10 +28,10 @@ use parking_lot::RwLock;
 use proto::{Timestamp, keyspace::LAST_TABLE};
 
 use crate::{Client, CommitOptions, CommitTsFloor, Error, ScanOptions, Txn, planted::Planted};
-
-pub use keys::{Mode, Namespace};
 use keys::{Token, after};
 use lww::StampedWrite;
+
+pub use keys::{Mode, Namespace};
 
 /// Maximum length of a key, in bytes. Even if escaping doubles that, the key is well below the size limits for locks
 /// and region boundaries.
@@ -436,6 +438,3 @@ fn put_or_delete(txn: &Txn, key: Bytes, value: Option<&[u8]>) -> std::result::Re
         None => txn.delete(key),
     }
 }
-
-#[cfg(test)]
-mod tests;

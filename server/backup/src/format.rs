@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   manifests/ID.json            { "sha256": of the compact JSON of "manifest", "manifest": Manifest }
-//!   files/ID-N.zst               one Zstandard frame with one sorted run (kv/src/sorted_run.rs); backup ID wrote it
+//!   files/ID-N.zst               one Zstandard frame with one sorted run (`kv::SortedRun`); backup ID wrote it
 //!   log/SINCE-UNTIL.json         a SegmentManifest of the change log, framed like a Manifest
 //!   changes/SINCE-TERM-N.zst     one Zstandard frame with length-delimited LoggedChange messages (backup.proto)
 //!   schedule.json                a LocationReservation, framed like a Manifest

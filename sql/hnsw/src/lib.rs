@@ -7,8 +7,8 @@
 //!                                                      └─► kernel  the sums over elements
 //! ```
 //!
-//! `kv::graphs` decides when a graph is built, and which entries it takes in. This crate decodes the entries, and knows
-//! the distances. They only rank candidates: the gateway computes the distances that a query returns.
+//! `kv::caches::graphs` decides when a graph is built, and which entries it takes in. This crate decodes the entries,
+//! and knows the distances. They only rank candidates: the gateway computes the distances that a query returns.
 //!
 //! Not here: snapshots, locks, the memory budget, and the choice of an index.
 

@@ -25,20 +25,23 @@ use proto::{
 
 use super::{
     committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState, SendId},
+    options::CommitBound,
     params::CommitParams,
     plan::Floor,
 };
 use crate::{
     Error, Reply, Shortcut,
     client::{
-        COMMIT_MEMORY, Client, Route,
-        backoff::{Backoff, LARGE_WRITE_KEYS, timeout_for_attempt, write_timeout},
+        COMMIT_MEMORY, Client,
         locks::resolver::LockResolveState,
-        read::{unexpected_key_error, unexpected_response_error},
-        route::{AttemptOutcome, Deadline},
-        serializable::{conflicts::commit_ts_upper_bound, validate::ValidationParams},
-        txn::CommitBound,
+        routing::{
+            backoff::{Backoff, LARGE_WRITE_KEYS, timeout_for_attempt, write_timeout},
+            region_map::Route,
+            route::{AttemptOutcome, Deadline, unexpected_key_error, unexpected_response_error},
+        },
+        serializable::validate::ValidationParams,
     },
+    concurrency::conflicts::commit_ts_upper_bound,
     error::KeyErrorClass,
     planted::Planted,
 };
@@ -168,7 +171,7 @@ fn count_async_commit(client: &Client, committer: &Committer) {
 
 /// Returns the deadline of a commit that starts now, and the latest one that it can get to find out its outcome. After
 /// that the primary's commit record may be deleted, and a committed transaction could look rolled back.
-fn new_commit_deadlines(client: &Client) -> (Deadline, crate::Instant) {
+fn new_commit_deadlines(client: &Client) -> (Deadline, raftstore::Instant) {
     let last_deadline = client.inner.clock.now() + COMMIT_MEMORY;
     (Deadline(client.new_operation_deadline().0.min(last_deadline)), last_deadline)
 }

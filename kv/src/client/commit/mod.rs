@@ -13,7 +13,7 @@
 pub mod committer;
 pub(super) mod driver;
 pub mod gate;
-pub(super) mod history;
+pub(super) mod options;
 mod params;
 pub mod plan;
 pub(super) mod spill;

@@ -4,12 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use proto::{KeyRange, Timestamp, wire::Mutation};
 
-use super::{gate::CommitGate, plan::CommitPlan};
+use super::{gate::CommitGate, options::CommitBound, plan::CommitPlan};
 use crate::{
     Error,
     client::{
-        Client, Txn, UntimestampedReadCounts, locks::held_locks::LockToVerify,
-        serializable::tracked_reads::TrackedReads, txn::CommitBound,
+        Client, Txn, locks::held_locks::LockToVerify, routing::stores::UntimestampedReadCounts,
+        serializable::tracked_reads::TrackedReads,
     },
     planted::Planted,
 };
@@ -30,7 +30,7 @@ pub(crate) struct CommitParams {
     pub(crate) locks_to_verify: Vec<LockToVerify>,
     /// The end of the leases of all `locks_to_verify`, if they have any. A 1PC or async commit that chooses its
     /// timestamp before then needs no check of those locks.
-    pub(crate) lock_lease_end: Option<crate::Instant>,
+    pub(crate) lock_lease_end: Option<raftstore::Instant>,
     /// The reads to validate. Empty unless the transaction is serializable.
     pub(crate) reads: SerializableReads,
     /// For each store, how many latest-version reads it had reported before `commit_ts_floor` was fetched. Such reads

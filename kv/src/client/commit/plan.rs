@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use super::committer::Protocols;
-use crate::row_locks::LOCK_LEASE_DURATION;
+use crate::concurrency::row_locks::LOCK_LEASE_DURATION;
 
 /// Maximum number of keys in an async commit. The primary lock lists them all, and a resolver has to check each.
 const MAX_ASYNC_COMMIT_KEYS: usize = 256;

@@ -8,27 +8,28 @@ use proto::{
     Timestamp,
     wire::{Mutation, RowLockMode, RowLockPlace},
 };
+use raftstore::Instant;
 
+use super::{
+    driver::run_commit,
+    gate::CommitGate,
+    params::{CommitParams, SerializableReads},
+    plan::{CommitFacts, Floor, LockProtection, Predecessors, UnwrittenLocks, plan_commit},
+    spill::state::SpillState,
+};
 use crate::{
-    Error, Instant, Shortcut,
+    Error, Shortcut,
     client::{
         Client, CommitOptions, CommitTsFloor, LockRelease, Txn,
-        backoff::LARGE_WRITE_KEYS,
-        buffer,
-        commit::{
-            driver::run_commit,
-            gate::CommitGate,
-            params::{CommitParams, SerializableReads},
-            plan::{CommitFacts, Floor, LockProtection, Predecessors, UnwrittenLocks, plan_commit},
-            spill::SpillState,
-        },
         locks::held_locks::{DowngradeRequest, HeldRowLocks, LockToVerify},
+        routing::backoff::LARGE_WRITE_KEYS,
         serializable::tracked_reads::TrackedReads,
-        speculation::single_row::SpeculativeRead,
-        txn::SharedTxnState,
+        speculation::log::SpeculativeRead,
+        txn::state::SharedTxnState,
+        write::buffer,
     },
+    concurrency::row_locks::LOCK_LEASE_DURATION,
     planted::Planted,
-    row_locks::LOCK_LEASE_DURATION,
 };
 
 /// What a commit takes out of its transaction's state.
@@ -222,7 +223,7 @@ impl Txn {
             // Index entries rely on their rows' conflict checks, so only versions above the floor conflict with them.
             // A leader that fetches the floor sets it there itself.
             if plan.floor != Floor::Leader {
-                buffer::set_index_conflict_check_ts(&mut mutations, floor);
+                crate::protocol::set_index_conflict_check_ts(&mut mutations, floor);
             }
 
             let params = CommitParams {
@@ -269,7 +270,7 @@ impl Txn {
             renewed_snapshot: self.inner.has_renewed_snapshot.load(Ordering::Relaxed),
             locked_version: writes.max_locked_commit_ts > snapshot,
             lock_owners: writes.has_strong_locks || writes_guarded_row,
-            sequence_reserve: *client.inner.last_replies.sequence_ts.lock() > snapshot,
+            sequence_reserve: *client.inner.newest_sequence_ts.lock() > snapshot,
             missed_writes: reads.forbids_earlier_serial_order(),
         };
 

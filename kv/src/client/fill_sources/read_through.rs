@@ -24,18 +24,21 @@ use proto::{
     wire::KeyValue,
 };
 
-use super::{FillSource, span_with_prefix, with_prefix};
+use super::{
+    fill::{span_with_prefix, with_prefix},
+    unfilled::FillSource,
+};
 use crate::{
     Error, PackedRows,
     client::{
         Client, SpanOptions, SpanPage,
-        buffer::BufferLookup,
         read::{
-            PointReadOptions,
+            point::PointReadOptions,
             spans::{merge_own_writes, remaining_span},
         },
-        serializable::read_set::prefix_range,
+        write::buffer::BufferLookup,
     },
+    concurrency::read_set::prefix_range,
 };
 
 /// One of the scans that make a page.
@@ -247,7 +250,7 @@ mod tests {
     use proto::keyspace::index_prefix;
 
     use super::*;
-    use crate::packed;
+    use crate::storage::packed;
 
     const SOURCE: u64 = 100;
     const OWN: u64 = 200;

@@ -4,17 +4,27 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::{
-    KeyRange,
+    KeyRange, Timestamp,
     keyspace::{SQL_KEYSPACE, index_range, split_prefix, split_table_prefix, table_range},
 };
 
-use super::FillSource;
 use crate::feed::range_set::RangeSet;
 
 /// The number of gaps beyond which the filled spans between them are forgotten. A forgotten span is filled again.
 const MAX_GAPS: usize = 100_000;
 /// The most spans that one fill reads.
 const MAX_SPANS_PER_FILL: usize = 1024;
+
+/// Where the keys of a table come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FillSource {
+    /// The storage id of the table that is copied. It has no fill source itself.
+    pub source: u64,
+    /// The ids of the indexes that are copied, including that of the rows.
+    pub indexes: Vec<u32>,
+    /// The snapshot that is copied.
+    pub ts: Timestamp,
+}
 
 /// What one fill copies: the first keys of some spans of one table.
 #[derive(Debug, PartialEq)]

@@ -5,9 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use hashbrown::HashMap;
 use proto::{KeyRange, StoreId, Timestamp, wire::RowLockMode};
+use raftstore::Instant;
 
-use super::locked_values::LockedValues;
-use crate::{Instant, latch, row_locks::LockScope};
+use crate::concurrency::{latch, row_locks::LockScope};
+
+/// The committed values of locked rows at one snapshot.
+#[derive(Debug, Default)]
+pub(super) struct LockedValues {
+    pub(super) snapshot: Timestamp,
+    pub(super) values: BTreeMap<Bytes, Bytes>,
+    pub(super) bytes: usize,
+}
 
 /// The rows that a transaction has locked or requested to lock.
 #[derive(Debug, Default)]

@@ -2,36 +2,26 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Weak, atomic::Ordering},
 };
 
-use parking_lot::Mutex;
 use proto::{
     StoreId, Timestamp,
     wire::{RowLocksAction, RowLocksRequest},
 };
 
+use super::holders::LockHolder;
 use crate::{
     Supervise,
-    client::{Client, txn},
+    client::{Client, Txn},
 };
 
 /// Maximum number of transactions in one keep-alive message.
 const MAX_TXNS_PER_HEARTBEAT: usize = 10_000;
 
-/// The state of the keep-alive task: the client's transactions that hold row locks, and whether the task is running.
-#[derive(Default)]
-pub(crate) struct LockHeartbeat {
-    txns_by_start_ts: Mutex<BTreeMap<Timestamp, Weak<txn::SharedTxnState>>>,
-    is_task_running: AtomicBool,
-}
-
 impl Client {
     /// Starts to send keep-alives for a transaction's row locks.
-    pub(crate) fn start_lock_heartbeat(&self, start_ts: Timestamp, txn: Weak<txn::SharedTxnState>) {
+    pub(crate) fn start_lock_heartbeat(&self, start_ts: Timestamp, txn: Weak<dyn LockHolder>) {
         let lock_heartbeat = &self.inner.lock_heartbeat;
         lock_heartbeat.txns_by_start_ts.lock().insert(start_ts, txn);
         if lock_heartbeat.is_task_running.swap(true, Ordering::SeqCst) {
@@ -96,5 +86,14 @@ impl Client {
             }
         }
         true
+    }
+}
+
+impl Txn {
+    /// Registers the transaction for row lock keep-alives, before its first lock.
+    pub(crate) fn start_lock_heartbeat(&self) {
+        if self.inner.state.lock().locks.is_empty() {
+            self.inner.client.start_lock_heartbeat(self.inner.start_ts, Arc::downgrade(&self.inner) as _);
+        }
     }
 }

@@ -1,10 +1,7 @@
-//! The client's side of lock leases (`service/lock_leases.rs`): renewing them before a commit, and expressing their
-//! end on the clock of each store that gets a prewrite.
+//! The client's side of lock leases (`service/locks/lock_leases.rs`): renewing them before a commit, and expressing
+//! their end on the clock of each store that gets a prewrite.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::{join, join_all};
 use proto::{
@@ -15,32 +12,11 @@ use raftstore::Instant;
 
 use super::held_locks::LockToVerify;
 use crate::{
-    Client, Error,
-    row_locks::{LOCK_LEASE_DURATION, MAX_DRIFT_PERCENT},
+    Client, Error, client::routing::stores::MAX_CLOCK_READING_AGE, concurrency::row_locks::LOCK_LEASE_DURATION,
 };
 
 /// A commit with more unwritten row locks than this uses no leases, because it might have to check all of them twice.
 const MAX_LEASED_LOCKS: usize = 256;
-/// An older reading of a store's clock is refreshed, because the allowance for drift would exceed a third of a lease.
-const MAX_CLOCK_READING_AGE: Duration = Duration::from_secs(2);
-
-/// The last reading of each store's monotonic clock, and the time of its arrival on this node's clock.
-#[derive(Debug, Default)]
-pub(crate) struct StoreClockReadings(BTreeMap<StoreId, (StoreTime, Instant)>);
-
-impl StoreClockReadings {
-    pub(crate) fn record(&mut self, store: StoreId, reading: StoreTime, arrival: Instant) {
-        self.0.insert(store, (reading, arrival));
-    }
-
-    /// Returns a time that the store's clock has certainly reached when this node's clock shows `at`. Returns `None`
-    /// without a reading from before `at`.
-    pub(crate) fn min_store_time_at(&self, store: StoreId, at: Instant) -> Option<StoreTime> {
-        let (reading, arrival) = self.0.get(&store).filter(|(_, arrival)| *arrival <= at)?;
-        let elapsed_us = at.since(*arrival).as_micros() as u64 * (100 - MAX_DRIFT_PERCENT) / 100;
-        Some(StoreTime { micros: reading.micros.saturating_add(elapsed_us), ..*reading })
-    }
-}
 
 impl Client {
     /// Returns whether a commit can rely on leases of `locks`, instead of checking them after its prewrites.
@@ -59,7 +35,7 @@ impl Client {
     /// Returns `None` without a reading of that clock, or if this node may have been paused during the leases.
     pub(crate) fn lock_lease_end_at_store(&self, store: StoreId, end: Instant) -> Option<StoreTime> {
         // The pause is looked for last, because a reading from after it would put the end too late.
-        let store_end = self.inner.store_reports.clock_readings.lock().min_store_time_at(store, end)?;
+        let store_end = self.inner.stores.clock_readings.lock().min_store_time_at(store, end)?;
         self.inner.clock.lease_time().is_unpaused_since(end.earlier_by(LOCK_LEASE_DURATION)).then_some(store_end)
     }
 
@@ -67,7 +43,7 @@ impl Client {
     pub(crate) fn leaders_with_unknown_clock(&self, mutations: &[Mutation]) -> BTreeSet<StoreId> {
         let mut leaders = self.cached_leader_stores(mutations).unwrap_or_default();
         let now = self.inner.clock.now();
-        let clocks = self.inner.store_reports.clock_readings.lock();
+        let clocks = self.inner.stores.clock_readings.lock();
         leaders
             .retain(|store| clocks.0.get(store).is_none_or(|(_, arrival)| now.since(*arrival) > MAX_CLOCK_READING_AGE));
         leaders

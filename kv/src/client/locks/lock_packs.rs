@@ -12,8 +12,7 @@ use crate::{
     Error, Reply,
     client::{
         Client, Txn,
-        read::{follower_read::ReadSource, unexpected_response_error},
-        route::Deadline,
+        routing::route::{Deadline, ReadSource, unexpected_response_error},
     },
 };
 

@@ -4,27 +4,20 @@
 //! another. Nobody else can change a row while it is locked. So if its newest version was visible at the snapshot when
 //! the lock was granted, that version is the snapshot's.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use proto::{Timestamp, wire::RowLockMode};
+use proto::wire::RowLockMode;
 
-use super::row_locks::{LockedRow, RowLock};
+use super::{
+    held_locks::LockedValues,
+    row_locks::{LockedRow, RowLock},
+};
 use crate::{
     Shortcut,
-    client::{Txn, buffer::BufferLookup},
+    client::{Txn, write::buffer::BufferLookup},
 };
 
 /// The most bytes of keys and values that are kept for one snapshot: those of a short statement.
 const MAX_KEPT_BYTES: usize = 64 << 10;
-
-/// The committed values of locked rows at one snapshot.
-#[derive(Debug, Default)]
-pub(super) struct LockedValues {
-    snapshot: Timestamp,
-    values: BTreeMap<Bytes, Bytes>,
-    bytes: usize,
-}
 
 impl Txn {
     /// Keeps the values of `rows`, which a leader has returned for the first of `keys`.

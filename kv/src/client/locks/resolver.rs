@@ -27,9 +27,10 @@ use crate::{
     Error, Reply,
     client::{
         Client,
-        backoff::Backoff,
-        read::{unexpected_key_error, unexpected_response_error},
-        route::{AttemptOutcome, Deadline},
+        routing::{
+            backoff::Backoff,
+            route::{AttemptOutcome, Deadline, unexpected_key_error, unexpected_response_error},
+        },
     },
     error::KeyErrorClass,
     planted::Planted,

@@ -4,13 +4,12 @@
 //! of deadlocking. A waiter repeats its request and keeps its position in the queue. Requests that never wait go to
 //! all regions at once.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{
     FutureExt,
-    channel::oneshot,
-    future::{BoxFuture, Either, Shared, join_all, select, try_join, try_join_all},
+    future::{BoxFuture, Either, select, try_join, try_join_all},
 };
 use proto::{
     RegionId, StoreId, Term, Timestamp,
@@ -19,24 +18,24 @@ use proto::{
         RowLocksRequest, kv_request::Body, kv_response,
     },
 };
+use raftstore::Instant;
 
 use super::{
-    held_locks::{DowngradeRequest, LockToVerify},
+    held_locks::LockToVerify,
+    holders::LockHolder,
     resolver::{LockResolveState, TxnOutcome},
 };
 use crate::{
-    Error, Instant,
+    Error,
     client::{
-        Client, OwnChange,
-        backoff::Backoff,
-        buffer::{BufferLookup, NEWEST_GENERATION},
-        read::{unexpected_key_error, unexpected_response_error},
-        route::{AttemptOutcome, Deadline},
-        txn::Txn,
+        Client, OwnChange, Txn,
+        routing::{
+            backoff::Backoff,
+            route::{AttemptOutcome, Deadline, unexpected_key_error, unexpected_response_error},
+        },
     },
+    concurrency::row_locks::{LockScope, mode_needs_lock_lease},
     error::KeyErrorClass,
-    row_locks::LockScope,
-    row_locks::mode_needs_lock_lease,
 };
 
 /// Maximum number of rows in one request.
@@ -50,10 +49,6 @@ const MAX_STATEMENT_TEXT_BYTES: usize = 200;
 /// the store does not answer, the request is repeated after `TXN_WAIT_RETRY_PAUSE`.
 const TXN_WAIT_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const TXN_WAIT_RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// A future that completes when the stores have released row locks, or have failed to answer. The release runs in a
-/// background task, so the future need not be polled.
-pub type LockRelease = Shared<BoxFuture<'static, ()>>;
 
 /// The action for a row that another transaction has locked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,48 +115,6 @@ pub enum RowStatus {
 }
 
 impl Txn {
-    /// Releases the locks of `keys`, and waits until the stores have done so or failed to answer.
-    pub async fn give_up_rows(&self, keys: &[Bytes]) {
-        let Ok(released) = self.state().map(|mut state| state.locks.take_keys_requested_since(keys, 0)) else { return };
-        self.client().release_row_locks_and_wait(self.start_ts(), released).await;
-    }
-
-    /// Weakens the locks of `keys` to `mode`, and waits until the stores have done so or failed to answer.
-    pub async fn downgrade_rows(&self, keys: &[Bytes], mode: RowLockMode) {
-        let rows = keys.iter().map(|key| (key.clone(), mode));
-        let Ok(downgrade) = self.state().map(|mut state| state.locks.downgrade(rows)) else { return };
-        self.client().release_and_downgrade_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
-    }
-
-    /// Weakens the write locks on those of `keys` that the transaction has not written after all. The rows stay locked,
-    /// but no longer block other transactions' uniqueness checks, which wait only for writers.
-    pub async fn downgrade_unwritten(&self, keys: &[Bytes]) {
-        let downgrade = {
-            let Ok(mut state) = self.state() else { return };
-            let keys = std::collections::BTreeSet::from_iter(
-                keys.iter().filter(|key| state.lookup_own_write(key, NEWEST_GENERATION) == BufferLookup::Unknown),
-            );
-            let weaker = |mode| match mode {
-                RowLockMode::NoKeyWrite => Some(RowLockMode::NoKeyUpdate),
-                RowLockMode::KeyWrite => Some(RowLockMode::Update),
-                _ => None,
-            };
-
-            // A speculative statement has only noted its locks so far, so no store has to be told.
-            if let Some(log) = &mut state.speculative_statement_log {
-                for lock in log.deferred_locks.iter_mut().filter(|lock| keys.contains(&lock.key)) {
-                    lock.mode = weaker(lock.mode).unwrap_or(lock.mode);
-                }
-                return;
-            }
-
-            let rows =
-                Vec::from_iter(keys.into_iter().filter_map(|key| Some((key.clone(), weaker(state.locks.mode(key)?)?))));
-            state.locks.downgrade(rows)
-        };
-        self.client().release_and_downgrade_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
-    }
-
     /// Returns the commit timestamp that a row had when this transaction locked it. Returns `None` unless it is locked
     /// in `mode` or a stronger one.
     pub fn locked_version(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
@@ -686,23 +639,23 @@ impl Txn {
         }
         Ok(locked_rows)
     }
-}
 
-/// Builds the requests that release row locks at their stores.
-fn build_release_requests(
-    start_ts: Timestamp,
-    rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
-) -> impl Iterator<Item = (StoreId, RowLocksRequest)> {
-    let request = move |keys: &[Bytes]| RowLocksRequest {
-        start_ts: start_ts.0,
-        action: RowLocksAction::Release as i32,
-        keys: keys.to_vec(),
-        ..RowLocksRequest::default()
-    };
-    let of_store = move |(store, keys): (StoreId, Vec<Bytes>)| {
-        keys.chunks(MAX_KEYS_PER_REQUEST).map(|keys| (store, request(keys))).collect::<Vec<_>>()
-    };
-    rows.into_iter().flat_map(of_store)
+    /// Makes the commit verify that the row locks on `keys` were held until all writes were prewritten. The commit
+    /// fails with [`Error::Conflict`] if a lock was lost or never taken. Keys that this transaction has inserted are
+    /// exempt.
+    ///
+    /// Foreign keys need this. If the lock on a parent row is lost, another transaction can lock that row and insert a
+    /// child without writing the parent, so there would be no write conflict.
+    pub fn guard_rows(&self, keys: impl IntoIterator<Item = Bytes>) {
+        let mut state = self.inner.state.lock();
+        let state = &mut *state;
+        // Skip rows that a large transaction has already sent to the stores. Their row locks were verified at that time
+        // (`Txn::guard_spills`).
+        let is_locked = |key: &Bytes| state.spill_state.is_none() || state.locks.commit_ts_at_lock(key).is_some();
+        state
+            .keys_needing_lock_check
+            .extend(keys.into_iter().filter(|key| is_locked(key) && !state.buffer.is_inserted(key)));
+    }
 }
 
 /// The retry state shared by the requests of one call that locks rows.
@@ -733,71 +686,6 @@ impl RowLockRetryState {
 }
 
 impl Client {
-    /// Releases row locks in the background.
-    pub(crate) fn release_rows_in_background(
-        &self,
-        start_ts: Timestamp,
-        rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
-    ) {
-        for (store, request) in build_release_requests(start_ts, rows) {
-            self.spawn_row_locks_request(store, request);
-        }
-    }
-
-    /// Releases row locks, and waits for the stores.
-    pub(crate) async fn release_row_locks_and_wait(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
-        let requests: Vec<_> = build_release_requests(start_ts, rows).collect();
-        join_all(requests.into_iter().map(|(store, request)| self.send_row_locks_request(store, request))).await;
-    }
-
-    /// Releases some row locks and downgrades others, and waits for the stores. The requests are sent even if the
-    /// future is dropped.
-    pub(crate) async fn release_and_downgrade_locks(
-        &self,
-        start_ts: Timestamp,
-        released: BTreeMap<StoreId, Vec<Bytes>>,
-        downgrade: DowngradeRequest,
-    ) {
-        let is_remote = released.keys().any(|store| Some(*store) != self.inner.rpc.local_store());
-        if let Some(release) = self.start_lock_release(start_ts, released, downgrade) {
-            // The wait counts as a round trip on the statement's critical path, unless only this node's store is asked.
-            let mark = crate::critical_path::PathMark::now();
-            release.await;
-            mark.record(u64::from(is_remote));
-        }
-    }
-
-    /// Starts to release some row locks and downgrade others. Returns `None` if there is nothing to do.
-    pub(crate) fn start_lock_release(
-        &self,
-        start_ts: Timestamp,
-        released: BTreeMap<StoreId, Vec<Bytes>>,
-        downgrade: DowngradeRequest,
-    ) -> Option<LockRelease> {
-        let mut requests: Vec<_> = build_release_requests(start_ts, released).collect();
-        // A downgrade request is a release request with another action and the new mode.
-        for ((store, mode), keys) in downgrade.keys_by_store_and_mode {
-            for (store, request) in build_release_requests(start_ts, [(store, keys)]) {
-                let action = RowLocksAction::Downgrade as i32;
-                let mode = mode as i32;
-                requests
-                    .push((store, RowLocksRequest { action, mode, downgrades: downgrade.sequence_number, ..request }));
-            }
-        }
-        if requests.is_empty() {
-            return None;
-        }
-
-        let client = self.clone();
-        let (sender, receiver) = oneshot::channel();
-        let task = async move {
-            join_all(requests.into_iter().map(|(store, request)| client.send_row_locks_request(store, request))).await;
-            let _ = sender.send(());
-        };
-        self.inner.spawner.spawn(task.boxed());
-        Some(receiver.map(drop).boxed().shared())
-    }
-
     /// Sends a row lock request to a store in the background. If it is lost, the locks expire with their TTL.
     pub(crate) fn spawn_row_locks_request(&self, store: StoreId, request: RowLocksRequest) {
         let client = self.clone();

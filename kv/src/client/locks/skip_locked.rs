@@ -16,8 +16,11 @@ use proto::{
 use super::row_locks::{LockedRow, MAX_KEYS_PER_REQUEST, RowLock};
 use crate::{
     Error,
-    client::{Route, Txn, backoff::Backoff, route::AttemptOutcome},
-    row_locks::{LockScope, mode_needs_lock_lease},
+    client::{
+        Txn,
+        routing::{backoff::Backoff, region_map::Route, route::AttemptOutcome},
+    },
+    concurrency::row_locks::{LockScope, mode_needs_lock_lease},
 };
 
 impl Txn {

@@ -8,7 +8,7 @@
 //!                      └──────────► leader ◄──────────┘
 //! ```
 //!
-//! The leader's half, and why it is correct, is in `service/read_barrier.rs`.
+//! The leader's half, and why it is correct, is in `service/read/read_barrier.rs`.
 //!
 //! A barrier costs about as much as a read, so it is sent only if at least two reads would go to other nodes. A region
 //! that the statement has not announced gets its barrier at its second read. A read waits only for the store that leads
@@ -20,29 +20,27 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use futures::{
-    FutureExt,
-    channel::oneshot,
-    future::{BoxFuture, Shared},
-};
-use parking_lot::Mutex;
+use futures::{FutureExt, channel::oneshot};
 use proto::{
-    Epoch, KeyRange, LogIndex, RegionId, StoreId, Timestamp,
+    KeyRange, LogIndex, StoreId, Timestamp,
     wire::{FollowerProgress, ReadBarrierRequest, RegionReadIndex, kv_request::Body, kv_response},
 };
 use raftstore::Target;
 
-use super::follower_read::ReadSource;
+use super::statement_cache::{ReadBarrier, RegionReadBarrier, SharedBarrierResponse, SnapshotRegionKey};
 use crate::{
     Reply, Shortcut,
     client::{
-        Client, Route, Txn,
-        backoff::FIRST_ATTEMPT_TIMEOUT,
-        route::{AttemptOutcome, Deadline},
-        txn::MutableTxnState,
+        Client, Txn,
+        routing::{
+            backoff::FIRST_ATTEMPT_TIMEOUT,
+            region_map::Route,
+            route::{AttemptOutcome, Deadline, ReadSource},
+        },
+        txn::state::MutableTxnState,
     },
     planted::Planted,
-    service::MAX_BARRIER_REGIONS,
+    protocol::MAX_BARRIER_REGIONS,
 };
 
 /// A range with more regions than this is left out of a barrier, because a short statement reads few of them.
@@ -52,26 +50,6 @@ const MAX_REGIONS_PER_RANGE: usize = 16;
 const LEADER_READS_BEFORE_NEXT_BARRIER: u32 = 4;
 /// Maximum number of regions that a barrier remembers. Those of the oldest snapshot are dropped first.
 const MAX_REMEMBERED_REGIONS: usize = 1024;
-
-/// One store's answer, which all reads of its regions wait for. It is empty if the request has failed.
-type SharedBarrierResponse = Shared<BoxFuture<'static, Arc<[RegionReadIndex]>>>;
-type SnapshotRegionKey = (Timestamp, RegionId, Epoch);
-
-/// What a barrier knows of one region at one snapshot.
-#[derive(Default)]
-struct RegionReadBarrier {
-    leader_response: Option<SharedBarrierResponse>,
-    /// How many more reads may go to the leader before a barrier is sent.
-    leader_reads_left: u32,
-}
-
-/// The read indexes that one statement has obtained. Clones share them.
-#[derive(Clone, Default)]
-pub struct ReadBarrier {
-    region_barriers: Arc<Mutex<BTreeMap<SnapshotRegionKey, RegionReadBarrier>>>,
-    expected_read_ranges: Option<Arc<[KeyRange]>>,
-    catalog_version: Option<u64>,
-}
 
 fn barrier_cache_key(ts: Timestamp, route: &Route) -> SnapshotRegionKey {
     (ts, route.region.id, route.region.epoch)

@@ -10,7 +10,7 @@ use raftstore::Target;
 
 use crate::{
     CachedRead, Shortcut,
-    client::{SpanOptions, SpanPage, Txn, buffer::BufferLookup, txn::MutableTxnState},
+    client::{SpanOptions, SpanPage, Txn, txn::state::MutableTxnState, write::buffer::BufferLookup},
 };
 
 impl Txn {

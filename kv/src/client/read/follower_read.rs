@@ -15,21 +15,17 @@ use std::time::Duration;
 
 use proto::{StoreId, Timestamp, wire::kv_request::Body};
 
-use super::PointReadOptions;
+use super::point::PointReadOptions;
 use crate::{
     Error, Reply, Shortcut,
-    client::{Client, Route, Txn, route::Deadline},
+    client::{
+        Client, Txn,
+        routing::{
+            region_map::Route,
+            route::{Deadline, ReadSource},
+        },
+    },
 };
-
-/// The replicas that a transaction reads from.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ReadSource {
-    /// Only the regions' leaders, which can serve reads at any timestamp.
-    #[default]
-    Leader,
-    /// Any replica that has all commits up to the read's timestamp.
-    Nearest,
-}
 
 impl Client {
     /// Begins a read-only transaction at a timestamp that PD has issued earlier. It reads from the nearest replicas
@@ -40,7 +36,7 @@ impl Client {
 
     /// Returns a timestamp from PD that is at most `age` old by this node's clock. Usually needs no request.
     pub async fn recent_timestamp(&self, age: Duration) -> Result<Timestamp, Error> {
-        let (ts, requested_at) = *self.inner.last_replies.pd_timestamp.lock();
+        let (ts, requested_at) = *self.inner.newest_pd_timestamp.lock();
         if ts != Timestamp::ZERO && self.inner.clock.now().since(requested_at) < age {
             return Ok(ts);
         }

@@ -15,35 +15,25 @@
 //! (`newest.rs`): each sees every commit that was acknowledged before the request, but together they are no snapshot.
 //! So the caller must base its result on one of them alone: on the entry's absence, or on a row that proves itself.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::{
     KeyRange, StoreId, Timestamp,
-    wire::{self, KeyValue, RowKeyRule, RowRegion, kv_request::Body},
+    wire::{self, KeyValue, RowRegion, kv_request::Body},
 };
 
+use super::statement_cache::{IndexLayout, IndexLookup};
 use crate::{
     Reply, Shortcut,
     client::{Client, Txn},
-    service::MAX_ROW_REGIONS,
+    protocol::MAX_ROW_REGIONS,
 };
 
 /// Maximum number of a table's regions among which a request looks for those of its store. The rows of further regions
 /// take a request of their own.
 const MAX_SEARCHED_REGIONS: usize = 256;
-
-/// A secondary index, as far as a store must know it to find the rows of its entries.
-#[derive(Clone, Debug)]
-pub struct IndexLayout {
-    /// The keys of all entries.
-    pub entries: KeyRange,
-    /// The keys of all rows.
-    pub rows: KeyRange,
-    /// How a row's key is made from an entry.
-    pub rule: RowKeyRule,
-}
 
 impl IndexLayout {
     /// Returns the lookup for a read of entries at `store`, or `None` if that store leads none of the rows.
@@ -64,13 +54,6 @@ impl Client {
             .map(|route| RowRegion { region_id: route.region.id.0, epoch: Some(route.region.epoch.into()) })
             .collect()
     }
-}
-
-/// The rows that the reads of one index have brought.
-pub(crate) struct IndexLookup {
-    layout: IndexLayout,
-    /// The values, by the timestamp of the read and the key. Timestamp zero stands for the newest version.
-    rows: Mutex<BTreeMap<(Timestamp, Bytes), Bytes>>,
 }
 
 impl Txn {

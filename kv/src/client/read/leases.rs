@@ -12,74 +12,17 @@
 //! delays the table's next write, so the gateway asks only where it gains: for tables that it reads more than twice in
 //! a lease's length. Slow reads do not count, because over a slow link a lease is mostly over when it arrives.
 
-use std::{collections::BTreeMap, time::Duration};
-
 use bytes::Bytes;
-use parking_lot::Mutex;
 use proto::{
-    Epoch, LogIndex, RegionId, Timestamp, keyspace,
+    LogIndex, Timestamp, keyspace,
     wire::{GetRequest, kv_request::Body, kv_response},
 };
 use raftstore::{Instant, Target};
 
-use super::{index_lookup::IndexLookup, parse_get_reply};
-use crate::{Client, Error, Shortcut, client::Route, error::KeyErrorClass, service::READ_LEASE_DURATION};
-
-/// What each read adds to its table's demand, a leaky bucket that drains in real time. A slower read adds nothing.
-const LEASE_DEMAND_ADDED_PER_READ: Duration = Duration::from_millis(READ_LEASE_DURATION.as_millis() as u64 / 2);
-/// The demand above which the gateway asks for leases.
-const MIN_DEMAND_TO_REQUEST_LEASE: Duration = Duration::from_millis(100);
-/// The size of the bucket, which bridges the pauses between bursts of reads.
-const LEASE_DEMAND_BUCKET_CAPACITY: Duration = Duration::from_secs(1);
-/// The time between two requests for a lease. Other reads use the rest of the old lease while one renews it.
-const RENEWAL_INTERVAL: Duration = Duration::from_millis(READ_LEASE_DURATION.as_millis() as u64 * 4 / 5);
-/// Maximum number of entries. Beyond it all are dropped, and those in demand return after a few reads.
-const MAX_TRACKED_READ_LEASES: usize = 4096;
-
-/// The keys that a lease covers: a region, its epoch, and a table.
-type LeasedRegionAndTable = (RegionId, Epoch, u64);
-
-#[derive(Default)]
-struct ReadLeaseState {
-    /// When the demand will have drained.
-    demand_reaches_zero_at: Instant,
-    next_request_at: Instant,
-    /// The end and the read index of the last lease.
-    lease: Option<(Instant, LogIndex)>,
-}
-
-impl ReadLeaseState {
-    fn count_read(&mut self, start: Instant, now: Instant) {
-        if now.since(start) < LEASE_DEMAND_ADDED_PER_READ {
-            self.demand_reaches_zero_at = (self.demand_reaches_zero_at.max(now) + LEASE_DEMAND_ADDED_PER_READ)
-                .min(now + LEASE_DEMAND_BUCKET_CAPACITY);
-        }
-    }
-
-    /// Returns whether the read that begins at `now` is to ask for a lease.
-    fn claim_lease_request(&mut self, now: Instant) -> bool {
-        let is_due =
-            now >= self.next_request_at && self.demand_reaches_zero_at.since(now) > MIN_DEMAND_TO_REQUEST_LEASE;
-        if is_due {
-            self.next_request_at = now + RENEWAL_INTERVAL;
-        }
-        is_due
-    }
-}
-
-/// A gateway's read leases, and its demand for them.
-#[derive(Default)]
-pub(in crate::client) struct ReadLeases(Mutex<BTreeMap<LeasedRegionAndTable, ReadLeaseState>>);
-
-impl ReadLeases {
-    fn update_lease_state<T>(&self, scope: LeasedRegionAndTable, change: impl FnOnce(&mut ReadLeaseState) -> T) -> T {
-        let mut entries = self.0.lock();
-        if entries.len() >= MAX_TRACKED_READ_LEASES {
-            entries.clear();
-        }
-        change(entries.entry(scope).or_default())
-    }
-}
+use super::{lease_table::LeasedRegionAndTable, point::parse_get_reply, statement_cache::IndexLookup};
+use crate::{
+    Client, Error, Shortcut, client::routing::region_map::Route, error::KeyErrorClass, protocol::READ_LEASE_DURATION,
+};
 
 impl Client {
     /// Reads the newest version of `key` under a lease, or else at the leader, which may answer with a key error.
@@ -89,7 +32,7 @@ impl Client {
         index_lookup: Option<&IndexLookup>,
     ) -> Result<Result<Option<Bytes>, KeyErrorClass>, Error> {
         let clock = &self.inner.clock;
-        let leases = &self.inner.store_reports.read_leases;
+        let leases = &self.inner.read_leases;
         let start = clock.now();
 
         // A lease is the leader's promise not to write a table for a time, in which this node's follower may answer.
@@ -160,6 +103,8 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::read::lease_table::ReadLeaseState;
+    use std::time::Duration;
 
     #[test]
     fn only_frequent_and_fast_reads_ask_for_leases() {

@@ -9,15 +9,18 @@ use proto::{
     wire::{KeyValue, NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response},
 };
 
-use super::{
-    PointReadOptions, follower_read::ReadSource, snapshot::LazyReadTs, spans::SpanOptions, unexpected_key_error,
-    unexpected_response_error,
-};
+use super::{point::PointReadOptions, spans::SpanOptions};
 use crate::{
     Error, ScanChunk,
     client::{
-        Client, Txn, buffer::BufferLookup, commit::spill::VisibleSpilledWrites, fill_sources::FillSize,
-        locks::resolver::LockResolveState, speculation::speculation_failed_error, txn,
+        Client, Txn,
+        commit::spill::batches::VisibleSpilledWrites,
+        fill_sources::fill::FillSize,
+        locks::resolver::LockResolveState,
+        routing::route::{ReadSource, unexpected_key_error, unexpected_response_error},
+        speculation::run::speculation_failed_error,
+        txn::{read_ts::LazyReadTs, state::SharedTxnState},
+        write::buffer::BufferLookup,
     },
     error::KeyErrorClass,
 };
@@ -67,7 +70,7 @@ pub struct Scan {
     options: ScanOptions,
     own_writes: Vec<(Bytes, BufferLookup)>,
     /// The transaction, if it is serializable. The scanned ranges are added to its read set, for validation at commit.
-    serializable_txn: Option<Arc<txn::SharedTxnState>>,
+    serializable_txn: Option<Arc<SharedTxnState>>,
     visible_spilled_writes: VisibleSpilledWrites,
     remaining_range: Option<KeyRange>,
     remaining_rows: Option<u64>,
@@ -94,7 +97,7 @@ impl Scan {
         (snapshot, source): (LazyReadTs, ReadSource),
         options: ScanOptions,
         own_writes: Vec<(Bytes, BufferLookup)>,
-        serializable_txn: Option<Arc<txn::SharedTxnState>>,
+        serializable_txn: Option<Arc<SharedTxnState>>,
         spill_view: VisibleSpilledWrites,
     ) -> Self {
         let remaining_range = (!options.range.is_empty()).then(|| options.range.clone());
@@ -419,4 +422,48 @@ fn split_into_scanned_and_remaining(
         (!is_complete).then(|| KeyRange::new(covered.end.clone(), range.end.clone()))
     };
     (covered, rest)
+}
+
+impl Txn {
+    /// Starts a scan of the snapshot, merged with the transaction's writes so far.
+    pub fn scan(&self, options: ScanOptions) -> Scan {
+        let (own_writes, is_serializable, mark) = {
+            let state = self.inner.state.lock();
+            let own_writes = state.own_writes_in(&options.range, self.visible_write_generation());
+            // The mark pins the current point in the transaction's writes, so that the scan does not see later ones,
+            // even if they are sent to the stores meanwhile.
+            let mark = self.statement_start_mark().cloned().unwrap_or_else(|| state.buffer.create_undo_mark());
+            (own_writes, state.tracked_reads.is_some(), mark)
+        };
+
+        let serializable_txn = is_serializable.then(|| self.inner.clone());
+        let spill_view = VisibleSpilledWrites::new(self.inner.clone(), mark);
+        let snapshot = (self.snapshot.clone(), self.inner.replica_read_mode);
+        let client = self.round_trip_counting_client().into_owned();
+        Scan::new(client, snapshot, options, own_writes, serializable_txn, spill_view).with_speculation(self)
+    }
+
+    /// Returns whether another node can scan on behalf of this transaction, with [`Client::begin_at`]. It cannot if the
+    /// transaction reads from the nearest replicas or speculates, or if `range` has a fill source, which that node may
+    /// not know yet.
+    pub fn can_delegate_scans(&self, range: &KeyRange) -> bool {
+        self.inner.replica_read_mode == ReadSource::Leader
+            && !self.is_speculating()
+            && !self.client().has_fill_source_in(range)
+    }
+
+    /// Prepares for another node to scan `range` at [`Txn::read_ts`]: takes the snapshot, and adds `range` to a
+    /// serializable transaction's read set. That node sees none of this transaction's writes.
+    pub async fn delegate_scan(&self, range: &KeyRange) -> Result<(), Error> {
+        self.inner.record_range_read(range, self.read_ts().await?)
+    }
+
+    /// Starts a scan of the keys in `range` that were written or deleted between the snapshot of `earlier` and this
+    /// transaction's. The scan returns no values, but the stores have to read the whole range.
+    ///
+    /// Keep `earlier` open during the scan, so that garbage collection does not remove the delete markers.
+    pub async fn changed_since(&self, earlier: &Txn, range: KeyRange) -> Result<Scan, Error> {
+        let scan = self.scan(ScanOptions { range, keys_only: true, ..ScanOptions::default() });
+        Ok(scan.only_keys_changed_after(earlier.read_ts().await?))
+    }
 }

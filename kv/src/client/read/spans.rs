@@ -16,15 +16,24 @@ use proto::{
     wire::{self, OwnWrites, ScanSpansRequest, SpanExtent, kv_request::Body, kv_response},
 };
 
-use super::{PointReadOptions, unexpected_key_error, unexpected_response_error};
+use super::point::PointReadOptions;
 use crate::{
     Error, PackedRows,
     client::{
-        Client, Route, Txn, backoff::Backoff, buffer::BufferLookup, commit::spill::SpillState, fill_sources::FillSize,
-        locks::resolver::LockResolveState, route::Deadline, txn::MutableTxnState,
+        Client, Txn,
+        commit::spill::state::SpillState,
+        fill_sources::fill::FillSize,
+        locks::resolver::LockResolveState,
+        routing::{
+            backoff::Backoff,
+            region_map::Route,
+            route::{Deadline, unexpected_key_error, unexpected_response_error},
+        },
+        txn::state::MutableTxnState,
+        write::buffer::BufferLookup,
     },
     error::KeyErrorClass,
-    packed,
+    storage::packed,
 };
 
 /// Maximum number of spans in one request. Bounds how long a store works for one caller.

@@ -1,33 +1,28 @@
 //! Records a serializable transaction's reads in the conflict tracker, and gives them a position in the serial order
 //! when the transaction ends.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use parking_lot::Mutex;
 use proto::{KeyRange, Timestamp};
 
-use super::{
-    conflicts::{OpenTxnPhase, ReadSet, commit_ts_upper_bound},
-    read_set::{ReadSpans, prefix_range},
-};
 use crate::{
     Error,
-    client::{Client, Txn},
+    client::Client,
+    concurrency::{
+        conflicts::{OpenTxnPhase, ReadSet, commit_ts_upper_bound},
+        read_set::{ReadSpans, prefix_range},
+    },
     planted::Planted,
 };
-
-/// The pause between the requests to PD that fetch timestamps for latest-version reads (`track_latest_read`). All reads
-/// within one pause share a timestamp.
-const READ_TIMESTAMP_BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The read set of one serializable transaction, registered with the node's conflict tracker. If it is dropped without
 /// [`TrackedReads::unregister`], the tracker assumes that the transaction has committed.
 pub(crate) struct TrackedReads {
     client: Client,
     start_ts: Timestamp,
-    read_set: Arc<Mutex<ReadSet>>,
+    pub(super) read_set: Arc<Mutex<ReadSet>>,
     /// The key ranges that constraint checks have read. These checks use a newer snapshot than the transaction's own,
     /// and rely on row locks to keep the rows unchanged until the commit.
     pub(in crate::client) constraint_reads: ReadSpans,
@@ -41,7 +36,7 @@ pub(crate) struct TrackedReads {
 impl TrackedReads {
     /// Registers a serializable transaction with the node's conflict tracker. Returns `None` if the tracker has already
     /// evicted writes that are concurrent with `start_ts`. The transaction must then begin again.
-    pub(in crate::client) fn register_txn(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
+    pub(crate) fn register_txn(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
         let reads = Box::new(TrackedReads {
             client,
             start_ts,
@@ -86,7 +81,7 @@ impl TrackedReads {
     }
 
     /// Adds a read of `key` to the read set; see `add_range`.
-    pub(in crate::client) fn add_key(&mut self, key: &[u8], read_ts: Option<Timestamp>) -> Result<(), Error> {
+    pub(crate) fn add_key(&mut self, key: &[u8], read_ts: Option<Timestamp>) -> Result<(), Error> {
         self.add_range(&prefix_range(key), read_ts)
     }
 
@@ -100,12 +95,12 @@ impl TrackedReads {
 
     /// Removes `key` from the read set, because its prewrite checks it for changes anyway. See
     /// [`ReadSpans::remove_key`].
-    pub(in crate::client) fn remove_key(&self, key: &Bytes) {
+    pub(crate) fn remove_key(&self, key: &Bytes) {
         self.read_set.lock().spans.remove_key(key);
     }
 
     /// Returns whether the transaction has read `key` at its own snapshot, alone or as part of a range.
-    pub(in crate::client) fn contains(&self, key: &Bytes) -> bool {
+    pub(crate) fn contains(&self, key: &Bytes) -> bool {
         self.read_set.lock().spans.contains(key)
     }
 
@@ -143,69 +138,12 @@ impl Drop for TrackedReads {
             let ReadSet { snapshot, phase, .. } = *self.read_set.lock();
             // A writer counts at the latest timestamp at which it can have committed, and a reader at its snapshot.
             let position = if phase == OpenTxnPhase::Committing {
-                let last_timestamp = self.client.inner.last_replies.pd_timestamp.lock().0;
+                let last_timestamp = self.client.inner.newest_pd_timestamp.lock().0;
                 commit_ts_upper_bound(last_timestamp)
             } else {
                 snapshot
             };
             self.unregister(Some(position));
         }
-    }
-}
-
-impl Txn {
-    /// Adds `keys` to a serializable transaction's read set, as if it had just read them. Can fail with
-    /// [`Error::ReadConflict`], like a real read.
-    pub fn track_reads(&self, keys: &[Bytes]) -> Result<(), Error> {
-        let mut state = self.inner.state.lock();
-        if state.tracked_reads.is_none() {
-            return Ok(());
-        }
-        keys.iter().try_for_each(|key| self.track_range(&mut state, &prefix_range(key)))
-    }
-
-    /// Forbids placing this serializable transaction earlier in the serial order than its commit timestamp. It then
-    /// fails if any of its reads has changed. Use this for writes that affect readers of other keys, such as a schema
-    /// change.
-    pub fn keep_commit_order(&self) {
-        if let Some(reads) = &mut self.inner.state.lock().tracked_reads {
-            reads.may_serialize_earlier = false;
-        }
-    }
-
-    /// Turns a serializable transaction's snapshot into a safe snapshot: its reads can no longer fail with
-    /// [`Error::ReadConflict`], and conflicting writers fail instead. Returns `false` if it is too late, because such a
-    /// writer has already been allowed to commit.
-    pub fn make_snapshot_safe(&self) -> bool {
-        let state = self.inner.state.lock();
-        let Some(reads) = &state.tracked_reads else { return true };
-        reads.read_set.lock().phase = OpenTxnPhase::SafeSnapshot;
-        !self
-            .client()
-            .inner
-            .serializable_conflicts
-            .snapshot_misses_reordered_write(self.first_snapshot(), &KeyRange::default())
-    }
-}
-
-impl Client {
-    /// Records a serializable read of `key` by [`Client::get_latest`]; call it before the read. That read has no
-    /// timestamp, so a background task fetches a timestamp from PD to place it in the serial order.
-    pub fn track_latest_read(&self, key: &[u8]) {
-        if !self.inner.serializable_conflicts.record_read_awaiting_ts(key) {
-            return;
-        }
-
-        let client = self.clone();
-        let task = async move {
-            // Reads are set aside before PD is asked, so that their timestamp is later than all of them.
-            while client.inner.serializable_conflicts.batch_reads_for_next_timestamp() {
-                if let Ok(position) = client.timestamp().await {
-                    client.inner.serializable_conflicts.assign_ts_to_staged_reads(position);
-                }
-                client.inner.clock.sleep(READ_TIMESTAMP_BATCH_INTERVAL).await;
-            }
-        };
-        self.inner.spawner.spawn(task.boxed());
     }
 }

@@ -11,10 +11,11 @@ use crate::{
     Error,
     client::{
         Client,
-        backoff::Backoff,
         locks::resolver::LockResolveState,
-        read::{unexpected_key_error, unexpected_response_error},
-        route::Deadline,
+        routing::{
+            backoff::Backoff,
+            route::{Deadline, unexpected_key_error, unexpected_response_error},
+        },
     },
     error::KeyErrorClass,
 };

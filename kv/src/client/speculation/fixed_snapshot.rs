@@ -8,7 +8,7 @@
 //!
 //! A valid run has seen what an ordinary one would see at the same time:
 //!
-//! 1. **Reads at S.** The leader raises `max_ts` before it looks for writes, as for any read (`concurrency.rs`). So a
+//! 1. **Reads at S.** The leader raises `max_ts` before it looks for writes, as for any read (`memory_locks.rs`). So a
 //!    write that it does not find commits above S. Each earlier write of the spans was in the replica before the read,
 //!    as a version or as a lock, and a lock that may commit at or below S ends the run. The exception is a lock of
 //!    this node's own commits, which is read only if that commit is at or below S.
@@ -27,10 +27,10 @@
 use bytes::Bytes;
 use proto::{KeyRange, Timestamp, wire::RowLockMode};
 
-use super::{Speculation, SpeculationLog};
+use super::{log::SpeculationLog, run::Speculation};
 use crate::{
     Error,
-    client::{Client, RowLock, Txn, serializable::tracked_reads::TrackedReads, txn::MutableTxnState},
+    client::{Client, RowLock, Txn, serializable::tracked_reads::TrackedReads, txn::state::MutableTxnState},
     planted::Planted,
 };
 

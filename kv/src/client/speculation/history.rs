@@ -1,8 +1,15 @@
 //! What a node remembers between speculations: which statements fail, and its own last commits. Pure logic, without I/O.
 
-use std::collections::VecDeque;
+use std::{
+    collections::VecDeque,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use proto::{LogIndex, RegionId, Timestamp};
+use raftstore::Instant;
+
+use crate::concurrency::latch;
 
 /// The number of slots that statements are hashed into.
 const STATEMENT_HASH_SLOTS: usize = 1024;
@@ -71,6 +78,37 @@ impl SpeculationHistory {
 
     pub(super) fn leader_commit_index(&self, region: RegionId) -> Option<LogIndex> {
         self.leader_commit_indexes.iter().find(|(id, _)| *id == region).map(|(_, index)| *index)
+    }
+}
+
+/// The number of slots that keys are hashed into. A power of two.
+const CONTENDED_KEY_HASH_SLOTS: usize = 1024;
+
+/// After a write based on a follower read has failed, its row is read at the leader, under a lock, for this long.
+const CONTENDED_ROW_LOCKING_PERIOD: Duration = Duration::from_secs(1);
+
+/// The rows that must be read at the leader for a while, because a write based on a follower read has failed. Keys are
+/// hashed into slots. Each slot holds the time at which this restriction ends, in milliseconds.
+pub(in crate::client) struct ContendedRows(Box<[AtomicU64]>);
+
+impl Default for ContendedRows {
+    fn default() -> Self {
+        ContendedRows((0..CONTENDED_KEY_HASH_SLOTS).map(|_| AtomicU64::new(0)).collect())
+    }
+}
+
+impl ContendedRows {
+    fn contention_expiry_slot(&self, key: &[u8]) -> &AtomicU64 {
+        &self.0[latch::hash_key(key) as usize & (CONTENDED_KEY_HASH_SLOTS - 1)]
+    }
+
+    pub(super) fn contains(&self, key: &[u8], now: Instant) -> bool {
+        u128::from(self.contention_expiry_slot(key).load(Ordering::Relaxed)) > now.0.as_millis()
+    }
+
+    pub(crate) fn insert(&self, key: &[u8], now: Instant) {
+        self.contention_expiry_slot(key)
+            .store((now.0 + CONTENDED_ROW_LOCKING_PERIOD).as_millis() as u64, Ordering::Relaxed);
     }
 }
 

@@ -16,8 +16,6 @@
 //!
 //! `service/speculation/leader_read.rs` has the leader's half.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use proto::{
     KeyRange, RegionId, StoreId, Timestamp,
@@ -27,31 +25,23 @@ use proto::{
     },
 };
 
-use super::{NEWEST_TS, SpeculationLog, SpeculativeRegionReads, speculation_failed_error};
+use super::{
+    log::{LeaderReads, SpeculationLog, SpeculativeRegionReads},
+    run::{NEWEST_TS, speculation_failed_error},
+};
 use crate::{
     Error, Reply,
     client::{
-        Client, Route, Txn,
-        backoff::FIRST_ATTEMPT_TIMEOUT,
-        route::{AttemptOutcome, Deadline},
+        Client, Txn,
+        routing::{
+            backoff::FIRST_ATTEMPT_TIMEOUT,
+            region_map::Route,
+            route::{AttemptOutcome, Deadline},
+        },
     },
-    packed::{append_row, iter_packed_rows},
     planted::Planted,
+    storage::packed::{append_row, iter_packed_rows},
 };
-
-/// What a run has read at leaders.
-#[derive(Default)]
-pub(super) struct LeaderReads {
-    /// The values by the timestamp of their read and their key; `None` for a key without a row.
-    rows: BTreeMap<(Timestamp, Bytes), Option<Bytes>>,
-    /// The ranges whose newest rows were prefetched, and are all in `rows`.
-    prefetched_ranges: Vec<KeyRange>,
-    request_count: usize,
-    /// The number of requests that the run's first lock has made for its rows, if none came before them.
-    first_lock_request_count: Option<usize>,
-    /// The number of the run's first spans that one leader has found current together.
-    validated_span_count: usize,
-}
 
 impl LeaderReads {
     /// Returns the rows of `keys` at `ts`, if the run has fetched all these keys.

@@ -9,75 +9,20 @@
 //! failure the caller starts again with a lock. A row whose speculation failed is probably hot, so it is not read
 //! speculatively for a while.
 
-use std::{
-    sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
-};
-
 use bytes::Bytes;
 use proto::{
     Timestamp,
-    wire::{GetRequest, GetResponse, Mutation, kv_request::Body, kv_response},
+    wire::{GetRequest, GetResponse, kv_request::Body, kv_response},
 };
-use raftstore::Instant;
 
+use super::log::SpeculativeRead;
 use crate::{
-    Error, Shortcut,
-    client::{Client, Route, Txn, read::follower_read::ReadSource},
-    latch,
+    Shortcut,
+    client::{
+        Client, Txn,
+        routing::{region_map::Route, route::ReadSource},
+    },
 };
-
-/// The number of slots that keys are hashed into. A power of two.
-const CONTENDED_KEY_HASH_SLOTS: usize = 1024;
-/// After a write based on a follower read has failed, its row is read at the leader, under a lock, for this long.
-const CONTENDED_ROW_LOCKING_PERIOD: Duration = Duration::from_secs(1);
-
-/// The rows that must be read at the leader for a while, because a write based on a follower read has failed. Keys are
-/// hashed into slots. Each slot holds the time at which this restriction ends, in milliseconds.
-pub(in crate::client) struct ContendedRows(Box<[AtomicU64]>);
-
-impl Default for ContendedRows {
-    fn default() -> Self {
-        ContendedRows((0..CONTENDED_KEY_HASH_SLOTS).map(|_| AtomicU64::new(0)).collect())
-    }
-}
-
-impl ContendedRows {
-    fn contention_expiry_slot(&self, key: &[u8]) -> &AtomicU64 {
-        &self.0[latch::hash_key(key) as usize & (CONTENDED_KEY_HASH_SLOTS - 1)]
-    }
-
-    fn contains(&self, key: &[u8], now: Instant) -> bool {
-        u128::from(self.contention_expiry_slot(key).load(Ordering::Relaxed)) > now.0.as_millis()
-    }
-
-    pub(in crate::client) fn insert(&self, key: &[u8], now: Instant) {
-        self.contention_expiry_slot(key)
-            .store((now.0 + CONTENDED_ROW_LOCKING_PERIOD).as_millis() as u64, Ordering::Relaxed);
-    }
-}
-
-/// The version of a row that a transaction has read from a follower.
-#[derive(Clone, Debug)]
-pub(crate) struct SpeculativeRead {
-    pub(in crate::client) key: Bytes,
-    pub(in crate::client) commit_ts: Timestamp,
-}
-
-impl SpeculativeRead {
-    /// Tells the leader to accept the write of this row only if the version that was read is still the newest. Fails
-    /// with a conflict if the sorted `mutations` have no write of the row, because the read would then go unchecked.
-    pub(in crate::client) fn attach_version_check(&self, mutations: &mut [Mutation]) -> Result<(), Error> {
-        let Ok(index) = mutations.binary_search_by(|write| write.key.cmp(&self.key)) else {
-            return Err(Error::Conflict { key: self.key.clone() });
-        };
-
-        let write = &mut mutations[index];
-        write.seen_ts = self.commit_ts.0;
-        write.is_speculative = true;
-        Ok(())
-    }
-}
 
 impl Client {
     /// Returns the newest value of `key` in this node's replica. It may be stale, and `None` does not prove that the key
@@ -112,7 +57,7 @@ impl Client {
 impl Txn {
     /// Reads a row from this node's follower replica, instead of locking and reading it at a remote leader. This saves
     /// a round trip, but the value may be stale. The caller must then write the row and commit. The commit fails with
-    /// [`Error::Conflict`] if the value was stale or another transaction has locked the row.
+    /// `Error::Conflict` if the value was stale or another transaction has locked the row.
     ///
     /// Returns `None` if the caller has to lock the row at the leader instead.
     pub async fn get_speculative(&self, key: &Bytes) -> Option<Bytes> {

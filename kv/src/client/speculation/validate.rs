@@ -8,16 +8,20 @@ use proto::{
     RegionId, StoreId, Term, Timestamp,
     wire::{LockRowsResponse, RegionLocks, RowLockMode, SpeculationRequest, kv_request::Body, kv_response},
 };
+use raftstore::Instant;
 
-use super::{DeferredLock, Speculation, SpeculationLog};
+use super::{
+    log::{DeferredLock, SpeculationLog},
+    run::Speculation,
+};
 use crate::{
-    Instant,
     client::{
-        LockPlace, OnLocked, Route, RowLock, backoff::FIRST_ATTEMPT_TIMEOUT, read::snapshot::LazyReadTs,
-        route::AttemptOutcome,
+        LockPlace, OnLocked, RowLock,
+        routing::{backoff::FIRST_ATTEMPT_TIMEOUT, region_map::Route, route::AttemptOutcome},
+        txn::read_ts::LazyReadTs,
     },
+    concurrency::row_locks::{LockScope, mode_needs_lock_lease},
     planted::Planted,
-    row_locks::{LockScope, mode_needs_lock_lease},
 };
 
 /// The sorted keys of one region that get the same kind of lock.

@@ -1,4 +1,5 @@
-//! Serves scans from cached column blocks, and builds missing blocks. [`crate::blocks`] has the logic without I/O.
+//! Serves scans from cached column blocks, and builds missing blocks. [`crate::caches::blocks`] has the logic without
+//! I/O.
 
 use std::sync::Arc;
 
@@ -12,13 +13,13 @@ use raftstore::RegionSnapshot;
 
 use crate::{
     Reply,
-    blocks::{Block, BlockCache, BlockLookup, BlockRead, BlockView, DeltaRead},
-    mvcc::{MvccError, scan::PageEnd},
+    caches::blocks::{Block, BlockCache, BlockLookup, BlockRead, BlockView, DeltaRead},
     planted::Planted,
     service::{
-        RequestContext,
-        read::{page_reply, scan_error_reply},
+        read::get::{page_reply, scan_error_reply},
+        request::RequestContext,
     },
+    storage::mvcc::{MvccError, scan::PageEnd},
 };
 
 /// Records the writes to a key range while a scan builds a column block for it. Dropping it stops the recording.

@@ -11,19 +11,19 @@
 //! A panic may leave the cache half updated, so it empties the cache. After a pause, the next miss starts the task
 //! again.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::FutureExt;
 use proto::{KeyRange, LogIndex, Timestamp, keyspace};
 use raftstore::{RegionSnapshot, Target};
 
-use super::Caches;
+use super::state::{CacheMiss, Caches, FillQueue};
 use crate::{
     Clock, RegionStore, Spawn,
-    row_cache::{LARGEST_VALUE_BYTES, Segment},
-    service::{RequestContext, SharedServiceState},
-    supervisor::contain_panic,
+    caches::row_cache::{LARGEST_VALUE_BYTES, Segment},
+    runtime::supervisor::contain_panic,
+    service::{request::RequestContext, state::SharedServiceState},
 };
 
 /// The name under which the task's failures are reported.
@@ -40,17 +40,6 @@ const READ_AHEAD_SEGMENTS: usize = 32;
 /// stepped over very many deleted rows, and all of them should be cached.
 const MAX_SEGMENTS_PER_MISS: usize = 2048;
 
-/// Keys that a read has not found in the row cache.
-struct CacheMiss {
-    addressed_region: Target,
-    first_key: Bytes,
-    last_key: Bytes,
-    /// The timestamp of the scan that missed, or zero for a point read. Keys deleted long before it are not cached.
-    read_ts: Timestamp,
-    /// Whether a follower read has missed. Other misses are loaded only while this store leads the region.
-    is_follower_read: bool,
-}
-
 impl CacheMiss {
     /// Returns a snapshot from which the missed keys can be loaded.
     fn snapshot(&self, store: &dyn RegionStore) -> Option<RegionSnapshot> {
@@ -60,14 +49,6 @@ impl CacheMiss {
             store.try_snapshot(&self.addressed_region)?.ok()
         }
     }
-}
-
-/// The row cache misses of a store whose keys are still to be loaded, oldest first.
-#[derive(Default)]
-pub(in crate::service) struct FillQueue {
-    misses: VecDeque<CacheMiss>,
-    /// Whether a task is draining the queue.
-    is_task_running: bool,
 }
 
 impl RequestContext<'_> {
@@ -240,7 +221,8 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::{Instant, MonotonicClock, supervisor::Supervisor};
+    use crate::runtime::supervisor::Supervisor;
+    use raftstore::{Instant, MonotonicClock};
 
     /// A clock whose sleeps end at once.
     struct StoppedClock;

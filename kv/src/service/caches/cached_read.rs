@@ -14,31 +14,21 @@ use std::sync::{
 
 use bytes::Bytes;
 use proto::{KeyRange, Region, Timestamp};
+use raftstore::{RegionSnapshot, Target};
 
 use crate::{
     CachedPage, CachedRead, PackedRows,
-    concurrency::{ConcurrencyManager, InFlight},
-    packed,
+    caches::row_cache::{SHORT_SCAN_ROWS, ScanStop},
+    concurrency::memory_locks::{ConcurrencyManager, InFlight},
     planted::Planted,
-    row_cache::{SHORT_SCAN_ROWS, ScanStop},
-    service::Service,
+    service::{CachedReadCounts, Service, request::RequestContext},
+    storage::{mvcc::Reader, packed},
 };
 
 /// A page of a scan ends once it has this many bytes.
 const PAGE_BYTES: usize = 256 << 10;
 /// The initial capacity of a page's buffer: a few dozen index entries.
 const INITIAL_BUFFER_BYTES: usize = 1024;
-
-/// Counts the reads that the row cache has answered without a request, since the store started.
-#[derive(Debug, Default)]
-pub struct CachedReadCounts {
-    /// Reads by keys and scans, in regions that this store leads.
-    pub leader_reads: AtomicU64,
-    /// Reads by keys, as a follower.
-    pub follower_gets: AtomicU64,
-    /// Scans, as a follower.
-    pub follower_scans: AtomicU64,
-}
 
 impl Service {
     /// Returns the values of `keys` in their order, or `None` unless the row cache knows them all.
@@ -155,5 +145,41 @@ impl Service {
             self.inner.follower_read_counters.served.fetch_add(1, Ordering::Relaxed);
         }
         true
+    }
+}
+
+/// The cached value of each key of a read: `Some(None)` if it has no row, `None` if the row cache does not know.
+pub(crate) type CachedRowValues = Vec<Option<Option<Bytes>>>;
+
+impl RequestContext<'_> {
+    /// Looks up `keys` at `ts` in the row cache. The caller must first wait for in-flight writes (`prepare_read`) and
+    /// check the leader lease, or the values may be stale.
+    pub(crate) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedRowValues {
+        let ts = if self.inner.planted_bug.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
+        let Some(cache) = self.inner.caches.rows_if_enabled() else { return vec![None; keys.len()] };
+        let values = Vec::from_iter(cache.values_at(keys, ts));
+        self.inner.caches.record_row_cache_try(values.iter().all(Option::is_some));
+        values
+    }
+
+    /// Returns a reader for the sorted `keys` that uses the row cache where it can. The caller must hold their latches,
+    /// so that the cache agrees with `snapshot`.
+    pub(crate) fn cached_reader_under_latches<'s>(&self, snapshot: &'s RegionSnapshot, keys: &[Bytes]) -> Reader<'s> {
+        let Some(cache) = self.inner.caches.rows_if_enabled() else { return Reader::for_keys(&*snapshot.engine, keys) };
+        let states = keys.iter().zip(cache.latest_of_each(keys));
+        let mut latest_states =
+            Vec::from_iter(states.filter_map(|(key, latest)| latest.map(|latest| (key.clone(), latest))));
+        drop(cache);
+
+        // Use the cached state only while this store has the leader lease in the snapshot's term. A later leader could
+        // write these keys without taking this store's latches.
+        if !latest_states.is_empty()
+            && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.addressed_region }).is_none()
+        {
+            latest_states.clear();
+        }
+
+        let engine_keys: &[Bytes] = if latest_states.len() == keys.len() { &[] } else { keys };
+        Reader::for_keys(&*snapshot.engine, engine_keys).knowing(latest_states)
     }
 }

@@ -1,5 +1,5 @@
-//! The background tasks that build a graph of a vector index, and that take changed keys into it. [`crate::graphs`] has
-//! the logic without I/O.
+//! The background tasks that build a graph of a vector index, and that take changed keys into it.
+//! [`crate::caches::graphs`] has the logic without I/O.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use futures::channel::oneshot;
 use proto::{KeyRange, Timestamp};
 use raftstore::{RegionSnapshot, Target};
 
-use super::{Caches, SharedGraph};
+use super::state::{Caches, SharedGraph};
 use crate::{
     Clock, RegionStore, Spawn,
-    graphs::{MAX_CHANGED_KEYS, VectorGraphId},
-    mvcc::{MvccError, Reader},
-    service::RequestContext,
+    caches::graphs::{MAX_CHANGED_KEYS, VectorGraphId},
+    service::request::RequestContext,
+    storage::mvcc::{MvccError, Reader},
 };
 
 /// The number of entries that one step adds to a graph: about a tenth of a second of work.

@@ -1,5 +1,5 @@
 //! Serves nearest-neighbour searches: from a cached graph if one can answer, and otherwise by comparing every entry.
-//! [`crate::graphs`] has the logic without I/O.
+//! [`crate::caches::graphs`] has the logic without I/O.
 
 use std::{collections::BinaryHeap, sync::Arc};
 
@@ -11,17 +11,17 @@ use proto::{
 };
 use raftstore::RegionSnapshot;
 
-use super::CachedVectorGraph;
+use super::state::CachedVectorGraph;
 use crate::{
     DistanceToQuery, KeyTest, Reply, VectorSearch,
-    graphs::{GraphBuildDecision, RecentVersions},
-    mvcc::{
+    caches::graphs::{GraphBuildDecision, RecentVersions},
+    service::{
+        read::get::{MAX_PAGE_BYTES, page_reply, scan_error_reply, scan_spec_of},
+        request::RequestContext,
+    },
+    storage::mvcc::{
         MvccError, Reader,
         scan::{PageEnd, scan_page},
-    },
-    service::{
-        RequestContext,
-        read::{MAX_PAGE_BYTES, page_reply, scan_error_reply, scan_spec_of},
     },
 };
 
@@ -85,7 +85,7 @@ impl RequestContext<'_> {
         request: &ScanRequest,
         search: &NearestSearch,
     ) -> Reply {
-        let page = match self.inner.late_bound_services.vector_search.get() {
+        let page = match self.inner.vector_search.get() {
             Some(vectors) => self.search_nearest(&**vectors, snapshot, range, request, search),
             None => Ok(self.scan_engine_page(snapshot, range, request)),
         };
@@ -100,7 +100,7 @@ impl RequestContext<'_> {
         index: &[u8],
     ) -> Result<Reply, RegionError> {
         let snapshot = self.snapshot_for_cache_warming(range).await?;
-        let is_building = match self.inner.late_bound_services.vector_search.get() {
+        let is_building = match self.inner.vector_search.get() {
             Some(vectors) => self.start_graph_build_if_needed(&**vectors, &snapshot, range, index),
             None => Ok(false),
         };

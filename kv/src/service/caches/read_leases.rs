@@ -18,32 +18,22 @@
 //! Watches belong to the store, so they outlast splits, merges and terms. Any other store or process that comes to lead
 //! the keys waits for its grace period (`lock_leases.rs`), and then renews `max_ts`. No lease is ever revoked.
 
-use std::{
-    collections::BTreeMap,
-    sync::atomic::{AtomicBool, Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
-use proto::{
-    KeyRange, LogIndex, RegionId, Timestamp,
-    keyspace::{SQL_KEYSPACE, table_range, user_table},
-    wire::RegionError,
-};
-use raftstore::{Instant, RegionSnapshot, Target};
+use proto::{KeyRange, LogIndex, Timestamp, keyspace::user_table, wire::RegionError};
+use raftstore::{RegionSnapshot, Target};
 
+use super::lease_registry::{ReadLeaseGrant, WriteFreePeriod};
 use crate::{
-    latch::CommandId,
-    mvcc::Reader,
+    caches::row_cache::LARGEST_VALUE_BYTES,
+    concurrency::row_locks::{LOCK_LEASE_WITH_DRIFT, MAX_DRIFT_PERCENT},
     planted::Planted,
-    row_cache::LARGEST_VALUE_BYTES,
-    row_locks::{LOCK_LEASE_WITH_DRIFT, MAX_DRIFT_PERCENT},
-    service::{RequestContext, Service, SharedServiceState},
+    protocol::READ_LEASE_DURATION,
+    service::{Service, request::RequestContext, state::SharedServiceState},
+    storage::mvcc::Reader,
 };
 
-/// How long a gateway may use a lease after it has sent the request. The first write of a table may wait this long.
-pub(crate) const READ_LEASE_DURATION: Duration = Duration::from_millis(50);
 /// How long a store honours a lease: [`READ_LEASE_DURATION`] and the allowance for drift.
 const READ_LEASE_WITH_DRIFT: Duration =
     Duration::from_micros(READ_LEASE_DURATION.as_micros() as u64 * 100 / (100 - MAX_DRIFT_PERCENT));
@@ -54,86 +44,6 @@ const MAX_READ_LEASE_TABLES: usize = 1024;
 const LEASE_TRACKING_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long after a grant a region is kept from hibernating, which would end its leader lease.
 const KEEP_AWAKE_AFTER_GRANT: Duration = Duration::from_secs(1);
-
-/// When a store grants read leases.
-#[derive(Clone, Copy, Debug)]
-pub struct ReadLeaseLimits {
-    /// How long a table must have had no write on the store. So its writes wait at most once in this time.
-    pub quiet_period: Duration,
-}
-
-impl Default for ReadLeaseLimits {
-    fn default() -> Self {
-        ReadLeaseLimits { quiet_period: Duration::from_secs(5) }
-    }
-}
-
-/// The last lease of a table in one region.
-#[derive(Clone, Copy)]
-struct ReadLeaseGrant {
-    leader_region_and_term: Target,
-    read_index: LogIndex,
-    granted_at: Instant,
-}
-
-/// A time up to now in which no write of a table has begun.
-struct WriteFreePeriod {
-    start: Instant,
-    /// Earlier commands may write the table.
-    first_command_id_after_start: CommandId,
-    grants_by_region: BTreeMap<RegionId, ReadLeaseGrant>,
-}
-
-#[derive(Default)]
-struct WatchedTable {
-    /// `None` from a write until the next request.
-    period_since_last_write: Option<WriteFreePeriod>,
-    last_request_at: Instant,
-    /// `None` until the first grant.
-    leases_end: Option<Instant>,
-}
-
-/// The watched tables of a store.
-#[derive(Default)]
-pub(in crate::service) struct ReadLeaseRegistry {
-    pub(in crate::service) grant_conditions: Mutex<ReadLeaseLimits>,
-    /// Whether `watched_tables` has an entry. Changed only under its mutex.
-    has_write_watched_tables: AtomicBool,
-    watched_tables: Mutex<BTreeMap<u64, WatchedTable>>,
-}
-
-impl ReadLeaseRegistry {
-    /// Returns the watched tables that have one of `keys`.
-    fn watched_tables_of_keys(&self, keys: &[Bytes]) -> Vec<u64> {
-        if !self.has_write_watched_tables.load(Ordering::SeqCst) {
-            return Vec::new();
-        }
-
-        let watches = self.watched_tables.lock();
-        let mut tables = Vec::new();
-        let mut previous_table = None;
-        for table in keys.iter().filter_map(|key| user_table(key)) {
-            if previous_table != Some(table) && watches.contains_key(&table) {
-                tables.push(table);
-            }
-            previous_table = Some(table);
-        }
-        tables
-    }
-
-    /// Returns the watched tables that overlap `range`.
-    fn watched_tables_in_range(&self, range: &KeyRange) -> Vec<u64> {
-        let overlaps = |table: &u64| table_range(SQL_KEYSPACE, *table).intersect(range).is_some();
-        self.watched_tables.lock().keys().copied().filter(overlaps).collect()
-    }
-
-    /// Returns when the leases of the tables in `range` end, which may be in the past.
-    pub(in crate::service) fn latest_lease_expiry(&self, range: &KeyRange) -> Instant {
-        let tables = self.watched_tables_in_range(range);
-        let watches = self.watched_tables.lock();
-        tables.iter().filter_map(|table| watches.get(table)?.leases_end).max().unwrap_or_default()
-    }
-}
 
 impl Service {
     /// Returns the newest value of `key` in this store's replica, for the holder of a read lease. Returns `None` if the

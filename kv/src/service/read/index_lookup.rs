@@ -21,10 +21,11 @@ use proto::{
 };
 use raftstore::Target;
 
-use crate::{Reply, packed::iter_packed_rows, planted::Planted, service::RequestContext};
+use crate::{
+    Reply, planted::Planted, protocol::MAX_ROW_REGIONS, service::request::RequestContext,
+    storage::packed::iter_packed_rows,
+};
 
-/// Maximum number of regions in which one request looks for rows.
-pub(crate) const MAX_ROW_REGIONS: usize = 32;
 /// Maximum number of entries whose rows one request reads. A longer read gains little from one request less.
 const MAX_ENTRIES: usize = 256;
 /// Rows are added to a response only while they and the entries have at most this many bytes.

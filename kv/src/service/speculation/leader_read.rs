@@ -16,11 +16,11 @@ use proto::{
     },
 };
 
-use super::{fetched_rows, prefetch::ReadLockRules};
+use super::{prefetch::ReadLockRules, validate::fetched_rows};
 use crate::{
     Reply,
-    client::{span_of_key, spans_read},
-    service::{MAX_ROW_REGIONS, RequestContext},
+    protocol::{MAX_ROW_REGIONS, span_of_key, spans_read},
+    service::request::RequestContext,
 };
 
 /// A read index that every replica has applied.

@@ -19,8 +19,10 @@ use proto::{
 
 use crate::{
     EntryKeys, RowTest,
-    client::{PrefetchPlan, prefix_range},
-    service::{MAX_ROW_REGIONS, RequestContext, row_key},
+    client::PrefetchPlan,
+    concurrency::read_set::prefix_range,
+    protocol::MAX_ROW_REGIONS,
+    service::{request::RequestContext, row_key},
 };
 
 /// Maximum number of child scans, and of lock rules, that one request follows.
@@ -173,7 +175,7 @@ impl RequestContext<'_> {
         let (reply, reads) = context.read_as_replica(Body::ScanSpans(request)).await.ok()?;
         let Some(kv_response::Body::ScanSpans(response)) = &reply.response.body else { return None };
         let is_complete = response.pages.len() == span_count && response.pages.iter().all(|page| !page.more);
-        (is_complete && response.error.is_none()).then(|| super::fetched_rows(&reply, &reads))
+        (is_complete && response.error.is_none()).then(|| super::validate::fetched_rows(&reply, &reads))
     }
 }
 

@@ -3,8 +3,8 @@
 //! The store decodes each page of scanned rows into columns, those that the request's [`ScanSpec`] names. If the scan
 //! runs on the same node, it gets the [`Page`] directly. Otherwise the store sends an Arrow IPC stream.
 //!
-//! The store caches the pages as compressed column blocks (`kv::blocks`). A block has every column that any scan has
-//! requested.
+//! The store caches the pages as compressed column blocks (`kv::caches::blocks`). A block has every column that any
+//! scan has requested.
 
 use std::{any::Any, num::NonZeroUsize, ops::Range, sync::Arc};
 

@@ -24,8 +24,8 @@
 //!
 //! A gateway whose node has restarted is dead at once, for two reasons that are both needed. The new process holds the
 //! lock of the data directory, so the old one returns no more results. And every store has confirmed that it refuses
-//! the old process's requests and has finished those it had begun (`kv::service::callers`); otherwise an in-flight
-//! write could commit after the lock was granted. If a store does not answer, the lease has to expire first.
+//! the old process's requests and has finished those it had begun (`kv::service::write::callers`); otherwise an
+//! in-flight write could commit after the lock was granted. If a store does not answer, the lease has to expire first.
 //!
 //! A statement blocked by a barrier also joins the table's queue, so that it keeps its turn, appears in lock views and
 //! takes part in deadlock detection. It proceeds as soon as the barrier is lowered, or the record shows that the

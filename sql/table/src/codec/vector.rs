@@ -5,8 +5,8 @@
 //!   value  version u8 ‖ the vector in its binary format, or nothing for NULL
 //! ```
 //!
-//! The entries have no useful order. They are what the stores build their graphs from (`kv::graphs`), and what an exact
-//! search reads.
+//! The entries have no useful order. They are what the stores build their graphs from (`kv::caches::graphs`), and what
+//! an exact search reads.
 
 use analyzer::ddl::CreateIndex;
 use bytes::Bytes;

@@ -28,19 +28,22 @@ use proto::{
     wire::{CommitRequest, HeartbeatTxnRequest, LockRecord, Mutation, RowEnd, kv_request::Body, kv_response},
 };
 
-use super::{InFlightSpill, SpillBatch, SpillState};
+use super::{
+    batches::InFlightSpill,
+    state::{SpillBatch, SpillState},
+};
 use crate::{
     Client, Error, Txn,
     client::{
-        buffer::NEWEST_GENERATION,
         commit::{gate::CommitGate, params::SerializableReads},
         locks::{held_locks::LockToVerify, resolver::TxnOutcome},
-        read::{unexpected_key_error, unexpected_response_error},
-        route::Deadline,
-        serializable::{read_set::prefix_range, validate::ValidationParams},
+        routing::route::{Deadline, unexpected_key_error, unexpected_response_error},
+        serializable::validate::ValidationParams,
+        write::buffer::NEWEST_GENERATION,
     },
+    concurrency::read_set::prefix_range,
     error::KeyErrorClass,
-    mvcc::{durable_row_lock, lock::PREPARED_TTL_MS},
+    storage::mvcc::{durable_row_lock, lock::PREPARED_TTL_MS},
 };
 
 /// Only the primary lock of a prepared transaction has this much time left.

@@ -1,4 +1,5 @@
-//! Sends sorted writes ([`crate::txn::sorted_writes`]) as a part of a large transaction, without buffering them.
+//! Sends sorted writes ([`crate::storage::txn::sorted_writes`]) as a part of a large transaction, without buffering
+//! them.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -11,39 +12,22 @@ use proto::{
     wire::{MutationKind, PrewriteRequest, SortedWrites},
 };
 
-use super::{MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, PrewriteAttemptOutcome, SpillBatch, SpilledLocksGuard};
+use super::{
+    requests::PrewriteAttemptOutcome,
+    state::{LockOrder, SortedPart, SpillBatch, SpilledLocksGuard},
+};
 use crate::{
     Client, Error, SortedRun, SortedRunBuilder, SortedWrite, Txn,
     client::{
-        backoff::Backoff,
+        commit::driver::{MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES},
         locks::resolver::{LOCKS_PER_RESOLVE_BATCH, TxnOutcome},
-        read::unexpected_key_error,
+        routing::{backoff::Backoff, route::unexpected_key_error},
     },
     error::KeyErrorClass,
 };
 
 /// The bytes of one request to a store that also serves short transactions, whose log writes wait for it.
 const BUSY_STORE_REQUEST_BYTES: usize = 64 << 10;
-
-/// Sorted writes on their way to the stores; see [`Txn::send_sorted`].
-pub struct SortedPart {
-    sorted_writes: SortedRun,
-    conflict_check_ts: Timestamp,
-    generation: u64,
-    lock_order: LockOrder,
-    /// The writes that no store has taken: all of them until the part is written.
-    unwritten_rows: Mutex<SortedRun>,
-}
-
-/// Whether sorted writes may lock keys behind one that another transaction has locked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LockOrder {
-    /// They may, and their requests run in parallel.
-    Any,
-    /// All later keys are skipped. The caller can then wait for that key without a deadlock, if others lock in key
-    /// order too.
-    Ascending,
-}
 
 impl Client {
     /// Returns the number of written keys at which a transaction spills.

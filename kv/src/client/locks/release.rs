@@ -1,0 +1,185 @@
+//! Releases and weakens the row locks of a transaction.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::{FutureExt, channel::oneshot, future::join_all};
+use proto::{
+    StoreId, Timestamp,
+    wire::{RowLockMode, RowLocksAction, RowLocksRequest},
+};
+
+use super::{held_locks::DowngradeRequest, row_locks::MAX_KEYS_PER_REQUEST};
+use crate::{
+    client::{
+        Client, LockPlace, LockRelease, Txn,
+        write::buffer::{BufferLookup, NEWEST_GENERATION},
+    },
+    runtime::critical_path::PathMark,
+};
+
+impl Txn {
+    /// Releases the locks on `keys`, for rows that turned out not to be needed. Locks taken before `place` stay held.
+    pub fn unlock_rows(&self, keys: &[Bytes], place: LockPlace) {
+        let released = {
+            let mut state = self.inner.state.lock();
+            // A speculative statement cannot give up single locks, so it is marked as failed, and will run again.
+            _ = state.forbid_speculation();
+            let released = state.locks.take_keys_requested_since(keys, place.0);
+            state.track_unlocked_rows_as_reads(released.values().flatten());
+            released
+        };
+        self.inner.client.release_rows_in_background(self.inner.start_ts, released);
+    }
+
+    /// Takes the row locks on `keys` out of the transaction, so that they can outlive it. They are held until the
+    /// result is dropped or their TTL expires. The commit does not verify them, so no write may rely on them.
+    pub fn detach_rows(&self, keys: &[Bytes]) -> DetachedRows {
+        let rows = self.inner.state.lock().locks.take_keys_requested_since(keys, 0);
+        DetachedRows {
+            lock_release_client: self.inner.client.clone(),
+            start_ts: self.inner.start_ts,
+            locked_keys_by_store: rows,
+        }
+    }
+
+    /// Releases the locks of `keys`, and waits until the stores have done so or failed to answer.
+    pub async fn give_up_rows(&self, keys: &[Bytes]) {
+        let Ok(released) = self.state().map(|mut state| state.locks.take_keys_requested_since(keys, 0)) else { return };
+        self.client().release_row_locks_and_wait(self.start_ts(), released).await;
+    }
+
+    /// Weakens the locks of `keys` to `mode`, and waits until the stores have done so or failed to answer.
+    pub async fn downgrade_rows(&self, keys: &[Bytes], mode: RowLockMode) {
+        let rows = keys.iter().map(|key| (key.clone(), mode));
+        let Ok(downgrade) = self.state().map(|mut state| state.locks.downgrade(rows)) else { return };
+        self.client().release_and_downgrade_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
+    }
+
+    /// Weakens the write locks on those of `keys` that the transaction has not written after all. The rows stay locked,
+    /// but no longer block other transactions' uniqueness checks, which wait only for writers.
+    pub async fn downgrade_unwritten(&self, keys: &[Bytes]) {
+        let downgrade = {
+            let Ok(mut state) = self.state() else { return };
+            let keys = std::collections::BTreeSet::from_iter(
+                keys.iter().filter(|key| state.lookup_own_write(key, NEWEST_GENERATION) == BufferLookup::Unknown),
+            );
+            let weaker = |mode| match mode {
+                RowLockMode::NoKeyWrite => Some(RowLockMode::NoKeyUpdate),
+                RowLockMode::KeyWrite => Some(RowLockMode::Update),
+                _ => None,
+            };
+
+            // A speculative statement has only noted its locks so far, so no store has to be told.
+            if let Some(log) = &mut state.speculative_statement_log {
+                for lock in log.deferred_locks.iter_mut().filter(|lock| keys.contains(&lock.key)) {
+                    lock.mode = weaker(lock.mode).unwrap_or(lock.mode);
+                }
+                return;
+            }
+
+            let rows =
+                Vec::from_iter(keys.into_iter().filter_map(|key| Some((key.clone(), weaker(state.locks.mode(key)?)?))));
+            state.locks.downgrade(rows)
+        };
+        self.client().release_and_downgrade_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
+    }
+}
+
+/// Row locks that were taken out of their transaction, and may outlive it. Dropping this value releases them.
+pub struct DetachedRows {
+    lock_release_client: Client,
+    pub(crate) start_ts: Timestamp,
+    locked_keys_by_store: BTreeMap<StoreId, Vec<Bytes>>,
+}
+
+impl Drop for DetachedRows {
+    fn drop(&mut self) {
+        self.lock_release_client
+            .release_rows_in_background(self.start_ts, std::mem::take(&mut self.locked_keys_by_store));
+    }
+}
+
+impl Client {
+    /// Releases row locks in the background.
+    pub(crate) fn release_rows_in_background(
+        &self,
+        start_ts: Timestamp,
+        rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
+    ) {
+        for (store, request) in build_release_requests(start_ts, rows) {
+            self.spawn_row_locks_request(store, request);
+        }
+    }
+
+    /// Releases row locks, and waits for the stores.
+    pub(crate) async fn release_row_locks_and_wait(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
+        let requests: Vec<_> = build_release_requests(start_ts, rows).collect();
+        join_all(requests.into_iter().map(|(store, request)| self.send_row_locks_request(store, request))).await;
+    }
+
+    /// Releases some row locks and downgrades others, and waits for the stores. The requests are sent even if the
+    /// future is dropped.
+    pub(crate) async fn release_and_downgrade_locks(
+        &self,
+        start_ts: Timestamp,
+        released: BTreeMap<StoreId, Vec<Bytes>>,
+        downgrade: DowngradeRequest,
+    ) {
+        let is_remote = released.keys().any(|store| Some(*store) != self.inner.rpc.local_store());
+        if let Some(release) = self.start_lock_release(start_ts, released, downgrade) {
+            // The wait counts as a round trip on the statement's critical path, unless only this node's store is asked.
+            let mark = PathMark::now();
+            release.await;
+            mark.record(u64::from(is_remote));
+        }
+    }
+
+    /// Starts to release some row locks and downgrade others. Returns `None` if there is nothing to do.
+    pub(crate) fn start_lock_release(
+        &self,
+        start_ts: Timestamp,
+        released: BTreeMap<StoreId, Vec<Bytes>>,
+        downgrade: DowngradeRequest,
+    ) -> Option<LockRelease> {
+        let mut requests: Vec<_> = build_release_requests(start_ts, released).collect();
+        // A downgrade request is a release request with another action and the new mode.
+        for ((store, mode), keys) in downgrade.keys_by_store_and_mode {
+            for (store, request) in build_release_requests(start_ts, [(store, keys)]) {
+                let action = RowLocksAction::Downgrade as i32;
+                let mode = mode as i32;
+                requests
+                    .push((store, RowLocksRequest { action, mode, downgrades: downgrade.sequence_number, ..request }));
+            }
+        }
+        if requests.is_empty() {
+            return None;
+        }
+
+        let client = self.clone();
+        let (sender, receiver) = oneshot::channel();
+        let task = async move {
+            join_all(requests.into_iter().map(|(store, request)| client.send_row_locks_request(store, request))).await;
+            let _ = sender.send(());
+        };
+        self.inner.spawner.spawn(task.boxed());
+        Some(receiver.map(drop).boxed().shared())
+    }
+}
+
+/// Builds the requests that release row locks at their stores.
+fn build_release_requests(
+    start_ts: Timestamp,
+    rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
+) -> impl Iterator<Item = (StoreId, RowLocksRequest)> {
+    let request = move |keys: &[Bytes]| RowLocksRequest {
+        start_ts: start_ts.0,
+        action: RowLocksAction::Release as i32,
+        keys: keys.to_vec(),
+        ..RowLocksRequest::default()
+    };
+    let of_store = move |(store, keys): (StoreId, Vec<Bytes>)| {
+        keys.chunks(MAX_KEYS_PER_REQUEST).map(|keys| (store, request(keys))).collect::<Vec<_>>()
+    };
+    rows.into_iter().flat_map(of_store)
+}

@@ -1,0 +1,12 @@
+//! Routing: finding the leader of a key, and sending a request until it is answered.
+//!
+//! State: `region_map` knows the regions, `stores` what each store has last reported, and `backoff` how long to pause.
+//! Operations: `route` sends requests, and `regions` tells callers where their keys are.
+
+pub(super) mod backoff;
+pub mod region_map;
+pub(super) mod regions;
+mod retry;
+pub(super) mod round_trips;
+pub(super) mod route;
+pub(super) mod stores;
