@@ -1,5 +1,5 @@
-//! The simulator's own checkers, in addition to those of the crate `isolation_checker`. Their tests feed them hand-made faulty
-//! histories.
+//! The simulator's own checkers, in addition to those of the crate `isolation_checker`. Their tests feed them
+//! hand-made faulty histories.
 
 pub mod cleared;
 pub mod counter;
