@@ -32,7 +32,7 @@ pub struct CertOptions {
     #[arg(long, value_name = "DIR", global = true)]
     ca_dir: Option<PathBuf>,
     /// How long the certificate is valid [default: 3650days for the CA, otherwise 730days]
-    #[arg(long, alias = "days", value_name = "DURATION", global = true, value_parser = parse_validity)]
+    #[arg(long, value_name = "DURATION", global = true, value_parser = parse_validity)]
     valid_for: Option<Duration>,
     /// Replaces an existing node or client certificate, to renew it. A running node reloads the files automatically.
     #[arg(long, global = true)]

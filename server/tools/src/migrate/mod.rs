@@ -100,7 +100,7 @@ pub struct MigrateOptions {
     #[arg(long)]
     cut_over: bool,
     /// For how long the source must have had no writes before the cut-over.
-    #[arg(long, alias = "quiet-seconds", value_name = "DURATION", default_value = "3s")]
+    #[arg(long, value_name = "DURATION", default_value = "3s")]
     #[arg(value_parser = duration_or_seconds(SECOND..=DAY))]
     quiet_period: Duration,
     /// Leaves out the statements of the schema that FlareDB refuses, and the rows of tables that it cannot create.

@@ -137,7 +137,7 @@ struct RunOptions {
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=SESSIONS_MAX))]
     sessions: u64,
     /// The duration of the run.
-    #[arg(long, alias = "seconds", value_name = "DURATION", default_value = "30s")]
+    #[arg(long, value_name = "DURATION", default_value = "30s")]
     #[arg(value_parser = duration_or_seconds(Duration::ZERO..=RUN_MAX))]
     duration: Duration,
     /// The isolation level. The default is serializable for append, glance and write-skew, and read-committed for the

@@ -77,7 +77,7 @@ async fn the_config_file_refuses_nonsense() {
 
 #[test]
 fn a_certificate_is_valid_for_the_given_time() {
-    for flag in ["--valid-for=48h", "--days=2"] {
+    for flag in ["--valid-for=48h", "--valid-for=2"] {
         let dir = tempfile::tempdir().unwrap();
         output(Command::new(binary()).args(["cert", "create-ca", flag]).current_dir(&dir)).unwrap();
 

@@ -121,7 +121,7 @@ pub(super) struct RunOptions {
     #[arg(long)]
     random_server: bool,
     /// The duration of the run.
-    #[arg(long, alias = "seconds", value_name = "DURATION", default_value = "30s")]
+    #[arg(long, value_name = "DURATION", default_value = "30s")]
     #[arg(value_parser = duration_or_seconds(SECOND..=RUN_MAX))]
     duration: Duration,
     /// The isolation level of the transactions.
