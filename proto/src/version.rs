@@ -19,12 +19,6 @@ use crate::wire::{Build, ClusterVersion, Store};
 pub const OLDEST: u32 = 8;
 /// The newest cluster version that this build supports.
 pub const LATEST: u32 = 9;
-/// The cluster version of an imagined next release, which adds only [`Feature::UpgradeTest`]. Tests of rolling upgrades
-/// make a node claim it with `--cluster-versions`.
-pub const NEXT_FOR_TESTS: u32 = LATEST + 1;
-
-/// The name of the table whose creation needs [`Feature::UpgradeTest`].
-pub const UPGRADE_TEST_TABLE: &str = "flaredb_upgrade_test";
 
 /// A data format or behaviour that older builds do not know, and that is therefore enabled by the cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,8 +53,6 @@ pub enum Feature {
     PausedJobs,
     /// The operations and holds of administrators among PD's durable records.
     StoredOperations,
-    /// A table named [`UPGRADE_TEST_TABLE`]. It stands for a new format in the tests of rolling upgrades.
-    UpgradeTest,
 }
 
 impl Feature {
@@ -82,7 +74,6 @@ impl Feature {
             | Feature::LoggedPrepares
             | Feature::ProviderCases
             | Feature::UnaccentRules => 9,
-            Feature::UpgradeTest => NEXT_FOR_TESTS,
         }
     }
 
@@ -104,7 +95,6 @@ impl Feature {
             Feature::LoggedPrepares => "prepared transactions in backups",
             Feature::PausedJobs => "pausing the jobs of a database",
             Feature::StoredOperations => "operations that outlast a change of PD",
-            Feature::UpgradeTest => "the table that tests upgrades",
         }
     }
 }
@@ -188,23 +178,23 @@ impl Store {
 mod tests {
     use super::*;
 
-    const FINALIZING: ClusterVersion = ClusterVersion { active: LATEST, target: NEXT_FOR_TESTS };
+    const FINALIZING: ClusterVersion = ClusterVersion { active: OLDEST, target: LATEST };
 
     #[test]
     fn a_build_needs_both_the_active_version_and_the_target() {
         let build = |min_version, max_version| Build { release: "x".to_owned(), min_version, max_version };
-        assert_eq!(build(LATEST, NEXT_FOR_TESTS).check(FINALIZING), Ok(()));
-        assert!(build(LATEST, LATEST).check(FINALIZING).unwrap_err().contains("too old"));
+        assert_eq!(build(OLDEST, LATEST).check(FINALIZING), Ok(()));
+        assert!(build(OLDEST, OLDEST).check(FINALIZING).unwrap_err().contains("too old"));
 
-        let newest = build(NEXT_FOR_TESTS, NEXT_FOR_TESTS);
+        let newest = build(LATEST, LATEST);
         assert!(newest.check(FINALIZING).unwrap_err().contains("one release at a time"));
-        assert_eq!(newest.check(ClusterVersion::at(NEXT_FOR_TESTS)), Ok(()));
+        assert_eq!(newest.check(ClusterVersion::at(LATEST)), Ok(()));
     }
 
     #[test]
     fn a_feature_waits_for_the_active_version() {
-        assert!(!FINALIZING.allows(Feature::UpgradeTest));
-        assert!(ClusterVersion::at(NEXT_FOR_TESTS).allows(Feature::UpgradeTest));
+        assert!(!FINALIZING.allows(Feature::UnaccentRules));
+        assert!(ClusterVersion::at(LATEST).allows(Feature::UnaccentRules));
     }
 
     #[test]
@@ -215,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_stale_message_does_not_lower_the_version() {
-        let finalized = ClusterVersion::at(NEXT_FOR_TESTS);
+        let finalized = ClusterVersion::at(LATEST);
         assert_eq!(finalized.merge(FINALIZING), finalized);
     }
 }

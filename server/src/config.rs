@@ -89,8 +89,9 @@ pub struct StartOptions {
     #[arg(long, value_name = "NAME", value_parser = parse_locale)]
     pub locale: Option<DatabaseLocale>,
     /// For testing upgrades: makes the node behave like a build that supports these cluster versions.
-    #[arg(long, value_name = "MIN-MAX", hide = true)]
-    pub cluster_versions: Option<String>,
+    #[cfg(feature = "test-flags")]
+    #[arg(long, value_name = "MIN-MAX", hide = true, value_parser = parse_cluster_versions)]
+    pub cluster_versions: Option<Build>,
     /// The flags for replica placement.
     #[command(flatten)]
     pub placement: PlacementOptions,
@@ -111,9 +112,6 @@ pub struct PlacementOptions {
     /// The number of regions for user tables that a new cluster starts with, cut at the first object ids [default: 1]
     #[arg(long, value_name = "N")]
     pub user_regions: Option<u32>,
-    /// For tests: a new cluster starts with its counters of oids and storage ids just below 2^32.
-    #[arg(long, value_name = "BOOL", hide = true)]
-    pub old_counters: Option<bool>,
     /// This node's location, for spreading replicas. The keys are region, zone, rack and host; each is optional.
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
     pub labels: Option<Vec<(String, String)>>,
@@ -401,11 +399,7 @@ impl Placement {
         }
 
         Ok(Placement {
-            initial_counters: if options.old_counters == Some(true) {
-                InitialCounters::OLD
-            } else {
-                InitialCounters::NEW
-            },
+            initial_counters: InitialCounters::NEW,
             labels,
             cpus: options.cpus.unwrap_or_else(platform::cores::available_cores),
         })
@@ -466,7 +460,10 @@ impl StartOptions {
             memory: self.memory.unwrap_or_default(),
             cluster_flags: self.cluster.into(),
             scrub_rate: self.scrub_rate.unwrap_or(SCRUB_RATE),
-            build: build_info(self.cluster_versions.as_deref())?,
+            #[cfg(feature = "test-flags")]
+            build: self.cluster_versions.unwrap_or_else(Build::current),
+            #[cfg(not(feature = "test-flags"))]
+            build: Build::current(),
         };
 
         settings.check_exposure()?;
@@ -478,18 +475,16 @@ impl StartOptions {
     }
 }
 
-/// Returns the description of this build. If `--cluster-versions` is given, the result claims to support that range
-/// of cluster versions instead.
-fn build_info(versions: Option<&str>) -> anyhow::Result<Build> {
-    let current = Build::current();
-    let Some(text) = versions else { return Ok(current) };
-    let oldest = current.min_version;
-    let latest = proto::version::NEXT_FOR_TESTS;
+/// Returns the description of this build, narrowed to the cluster versions in `text`.
+#[cfg(feature = "test-flags")]
+fn parse_cluster_versions(text: &str) -> anyhow::Result<Build> {
+    use proto::version::{LATEST, OLDEST};
+
     let parsed = text.split_once('-').and_then(|(min, max)| min.parse().ok().zip(max.parse().ok()));
     let (min_version, max_version) = parsed
-        .filter(|(min, max)| oldest <= *min && min <= max && *max <= latest)
-        .with_context(|| format!("--cluster-versions {text:?} is not a part of {oldest}-{latest}"))?;
-    Ok(Build { min_version, max_version, ..current })
+        .filter(|(min, max)| OLDEST <= *min && min <= max && *max <= LATEST)
+        .with_context(|| format!("must be a part of {OLDEST}-{LATEST}"))?;
+    Ok(Build { min_version, max_version, ..Build::current() })
 }
 
 /// Resolves `host:port` to its first address. `flag` names the option in error messages.

@@ -3,10 +3,9 @@
     ./dev faults upgrade [--old BINARY] [--seconds 240] [--dir DIR]
 
 The nodes go from the old build to the new one, back, and forward again, one at a time. The old build is BINARY, or else
-the current one. The new build is the current one, which claims the next cluster version, whose only feature exists for
-tests. The bank workload and a retrying writer use all nodes meanwhile. That feature must be refused until the upgrade
-is finalized, and finalizing must be refused while an old node runs. Large writes run through a new node before and
-after finalizing. Fails when a check is missed.
+the light build, which then claims only the old cluster version. The bank workload and a retrying writer use all nodes
+meanwhile. A feature of the new version must be refused until the upgrade is finalized, and finalizing must be refused
+while an old node runs. Large writes run through a new node before and after finalizing. Fails when a check is missed.
 """
 
 import argparse
@@ -33,11 +32,11 @@ from tests.harness.servers import READY_SECONDS, FlareDB
 from tests.harness.systems import logs_on_failure
 
 NODES = 3
-# `OLDEST` and `NEXT_FOR_TESTS` of proto/src/version.rs.
+# `OLDEST` and `LATEST` of proto/src/version.rs.
 OLD_CLUSTER_VERSION = 8
-NEW_CLUSTER_VERSION = 10
+NEW_CLUSTER_VERSION = 9
 # A statement that needs the new cluster version, and its SQLSTATE until the upgrade is finalized.
-GATED_STATEMENT = "CREATE TABLE IF NOT EXISTS flaredb_upgrade_test (k int)"
+GATED_STATEMENT = "CREATE EXTENSION IF NOT EXISTS unaccent"
 NOT_FINALIZED = "55000"
 # What a client may see while nodes restart. "connection" stands for errors without an SQLSTATE.
 # Release 0.2 reports an unknown outcome as 40003.
@@ -63,8 +62,9 @@ class MixedCluster(FlareDB):
 
     def __init__(self, folder, old):
         super().__init__(folder, pinned=False, count=NODES)
-        self.old = Build(str(old.resolve()) if old else self.binary, [])
-        self.new = Build(self.binary, [f"--cluster-versions={OLD_CLUSTER_VERSION}-{NEW_CLUSTER_VERSION}"])
+        acting_old = Build(self.binary, [f"--cluster-versions={OLD_CLUSTER_VERSION}-{OLD_CLUSTER_VERSION}"])
+        self.old = Build(str(old.resolve()), []) if old else acting_old
+        self.new = Build(self.binary, [])
         self.builds = [self.old] * NODES
 
     def start(self, n):
@@ -268,7 +268,7 @@ def main():
         prog="./dev faults upgrade", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument(
-        "--old", type=pathlib.Path, metavar="BINARY", help="the build to upgrade from; by default the current one"
+        "--old", type=pathlib.Path, metavar="BINARY", help="the build to upgrade from; by default the light one"
     )
     parser.add_argument(
         "--seconds", type=int, default=240, help="the duration of the bank workload; it must outlast all restarts"

@@ -34,7 +34,8 @@ pub fn binary() -> &'static Path {
 fn built_binary() -> PathBuf {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
-        .args(["build", "--quiet", "--workspace", "--features", "sim/sql,sim/planted-bugs", "--bin", "flaredb"])
+        .args(["build", "--quiet", "--workspace", "--bin", "flaredb"])
+        .args(["--features", "sim/sql,sim/planted-bugs,explorer/planted-bugs,server/test-flags"])
         .current_dir(source::root())
         .status()
         .expect("cargo runs");

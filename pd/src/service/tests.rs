@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use proto::{
     Epoch, PeerId, PeerRole, RegionId, Timestamp, keyspace,
-    version::{LATEST, NEXT_FOR_TESTS, OLDEST},
+    version::{LATEST, OLDEST},
     wire::{
         CatalogLeaseRequest, CatalogPublishRequest, HeartbeatRequest, MoveLeaderRequest, PlanRequest,
         RegisterStoreRequest, Store, StoreStatus, TimestampRequest, plan_request,
@@ -522,27 +522,25 @@ async fn report_build(pd: &Service, id: u64, max_version: u32, synced_version: u
 
 #[tokio::test]
 async fn a_version_is_active_only_after_every_store_has_synced_it() {
+    const NEXT: u32 = LATEST + 1;
     let finalize = async |pd: &Service| ask(pd, now(0), Body::FinalizeUpgrade(wire::FinalizeUpgradeRequest {})).await;
-    let finalizing = wire::ClusterVersion { active: LATEST, target: NEXT_FOR_TESTS };
+    let finalizing = wire::ClusterVersion { active: LATEST, target: NEXT };
     let region = Arc::new(Region1::default());
     let first = lead(&region, 5, now(0)).await;
-    for (id, max_version) in [(1, NEXT_FOR_TESTS), (2, NEXT_FOR_TESTS), (3, LATEST)] {
+    for (id, max_version) in [(1, NEXT), (2, NEXT), (3, LATEST)] {
         report_build(&first, id, max_version, LATEST).await;
     }
     assert!(finalize(&first).await.refusal.contains(&format!("store 3 (n3:1) still runs release 0.{LATEST}")));
-    report_build(&first, 3, NEXT_FOR_TESTS, LATEST).await;
+    report_build(&first, 3, NEXT, LATEST).await;
     assert_eq!(finalize(&first).await.body, Some(pd_response::Body::FinalizeUpgrade(finalizing)));
 
     // The next PD continues with the upgrade's second phase, which activates the version.
     let second = lead(&region, 6, now(0)).await;
-    report_build(&second, 1, NEXT_FOR_TESTS, NEXT_FOR_TESTS).await;
-    assert_eq!(report_build(&second, 2, NEXT_FOR_TESTS, NEXT_FOR_TESTS).await.version, Some(finalizing));
+    report_build(&second, 1, NEXT, NEXT).await;
+    assert_eq!(report_build(&second, 2, NEXT, NEXT).await.version, Some(finalizing));
     let downgraded = report_build(&second, 3, LATEST, LATEST).await;
     assert!(downgraded.refusal.contains("too old") && downgraded.version == Some(finalizing), "{downgraded:?}");
-    assert_eq!(
-        report_build(&second, 3, NEXT_FOR_TESTS, NEXT_FOR_TESTS).await.version,
-        Some(wire::ClusterVersion::at(NEXT_FOR_TESTS))
-    );
+    assert_eq!(report_build(&second, 3, NEXT, NEXT).await.version, Some(wire::ClusterVersion::at(NEXT)));
 
     let lease = Body::CatalogLease(CatalogLeaseRequest {
         gateway_id: 7,

@@ -8,7 +8,7 @@ use std::{
 
 use analyzer::deparse::has_named_row;
 use pg::ObjectKind;
-use proto::version::{Feature, UPGRADE_TEST_TABLE};
+use proto::version::Feature;
 
 use crate::{
     CatalogSnapshot, Database, Object, Roles, Sequence, Table,
@@ -119,9 +119,6 @@ impl CatalogChanges {
         let mut features = Vec::new();
         if self.configuration.as_ref().is_some_and(|change| change.allows_record) {
             features.push(Feature::ClusterSettings);
-        }
-        if self.put.iter().any(|table| table.name == UPGRADE_TEST_TABLE) {
-            features.push(Feature::UpgradeTest);
         }
         if self.put_objects.iter().flat_map(|object| &object.statements).any(|text| has_named_row(text)) {
             features.push(Feature::NamedRows);

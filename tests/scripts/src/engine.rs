@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Context;
+use catalog::store::ids::InitialCounters;
 use futures::future::try_join_all;
 use proto::keyspace::{SQL_KEYSPACE, table_prefix};
 use server::{
@@ -130,14 +131,12 @@ impl EmbeddedCluster {
                 join: Some(ports.iter().map(|[grpc, ..]| grpc.address()).collect()),
                 insecure: Some(true),
                 memory: Some(Budget::default().shared_by(nodes)),
-                placement: PlacementOptions {
-                    user_regions: Some(USER_REGIONS),
-                    old_counters: Some(true),
-                    ..Default::default()
-                },
+                placement: PlacementOptions { user_regions: Some(USER_REGIONS), ..Default::default() },
                 ..Default::default()
             };
-            servers.push(runtime.block_on(Server::open(options.settle()?))?);
+            let mut settings = options.settle()?;
+            settings.placement.initial_counters = InitialCounters::OLD;
+            servers.push(runtime.block_on(Server::open(settings))?);
         }
 
         let starts = try_join_all(servers.iter().map(|server| server.start()));

@@ -242,7 +242,7 @@ fn restrict_to_owner(path: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use proto::version::{LATEST, NEXT_FOR_TESTS, OLDEST};
+    use proto::version::{LATEST, OLDEST};
 
     use super::*;
 
@@ -270,9 +270,9 @@ mod tests {
 
     #[test]
     fn a_build_that_does_not_support_the_version_touches_nothing() {
-        let next = Build { min_version: NEXT_FOR_TESTS, max_version: NEXT_FOR_TESTS, ..Build::current() };
+        let next = Build { min_version: LATEST + 1, max_version: LATEST + 1, ..Build::current() };
         for (text, build, reason) in [
-            (version_text(ClusterVersion::at(NEXT_FOR_TESTS)), Build::current(), "too old"),
+            (version_text(ClusterVersion::at(LATEST + 1)), Build::current(), "too old"),
             (version_text(ClusterVersion::at(LATEST)), next, "one release at a time"),
             (version_text(ClusterVersion::at(OLDEST - 1)), Build::current(), "pg_dump"),
             ("active=2 target=2\n".to_owned(), Build::current(), "pg_dump"),

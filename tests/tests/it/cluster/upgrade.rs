@@ -1,10 +1,10 @@
-//! Rolling upgrades of real processes. `--cluster-versions` makes this build act as the next release, whose only
-//! new format is [`proto::version::Feature::UpgradeTest`].
+//! Rolling upgrades of real processes. `--cluster-versions` makes this build claim the cluster versions of another
+//! release.
 //!
 //! `./dev faults upgrade` does the same under load, and also with two real builds.
 
 use anyhow::{Context, ensure};
-use proto::version::{LATEST, NEXT_FOR_TESTS, OLDEST, UPGRADE_TEST_TABLE};
+use proto::version::{LATEST, OLDEST};
 use tests::{
     cluster::{Cluster, READY_LIMIT, modification_times, refusal, rows},
     wait,
@@ -18,17 +18,17 @@ fn build_flag(oldest: u32, latest: u32) -> String {
 /// Finalizes the upgrade, which all nodes must support. Asserts that this enables the gated feature.
 async fn finalize_and_use_the_feature(cluster: &Cluster) {
     let client = cluster.nodes()[0].connect().await.unwrap();
-    let gated = format!("CREATE TABLE {UPGRADE_TEST_TABLE} (k int)");
-    assert_eq!(refusal(&client, &gated).await, "55000");
+    let gated = "CREATE EXTENSION unaccent";
+    assert_eq!(refusal(&client, gated).await, "55000");
 
     wait::until("the upgrade is finalized", READY_LIMIT, || async {
         let answer = cluster.nodes()[0].ctl(&["cluster", "finalize-upgrade"])?;
-        ensure!(answer["cluster_version"] == NEXT_FOR_TESTS, "PD knows no new build yet");
+        ensure!(answer["cluster_version"] == LATEST, "PD knows no new build yet");
         Ok(())
     })
     .await;
 
-    rows(&client, &gated).await;
+    rows(&client, gated).await;
 }
 
 /// Restarts a node so that it acts as another release, and writes a row through it.
@@ -54,9 +54,9 @@ async fn assert_refuses(cluster: &mut Cluster, index: usize, build: &str, reason
 
 #[tokio::test]
 async fn an_upgrade_can_be_undone_until_it_is_finalized() {
-    let old = build_flag(LATEST, LATEST);
-    let new = build_flag(LATEST, NEXT_FOR_TESTS);
-    let after_new = build_flag(NEXT_FOR_TESTS, NEXT_FOR_TESTS);
+    let old = build_flag(OLDEST, OLDEST);
+    let new = build_flag(OLDEST, LATEST);
+    let after_new = build_flag(LATEST, LATEST);
 
     let mut cluster = Cluster::launch_with(3, &[&old], false);
     cluster.wait_ready().await;

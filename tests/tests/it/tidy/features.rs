@@ -88,8 +88,9 @@ fn the_tests_link_no_library_that_the_demo_has_only_for_build_scripts() {
 }
 
 #[test]
-fn the_release_build_has_no_planted_bugs() {
+fn the_release_build_has_no_planted_bugs_or_test_flags() {
     for (name, enabled) in features_with("normal,no-proc-macro", &["--workspace"]) {
         assert!(!enabled.iter().any(|list| list.contains("planted-bugs")), "{name} would ship with planted bugs");
+        assert!(!enabled.iter().any(|list| list.contains("test-flags")), "{name} would ship with flags for tests");
     }
 }
