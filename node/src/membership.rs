@@ -19,7 +19,6 @@ use crate::{
     founding::{
         FoundingState, ProbeResults, Step,
         record::{Founder, Proposal},
-        show_uuid,
     },
     identity::Identity,
 };
@@ -275,7 +274,7 @@ impl Membership {
                 tracing::info!(
                     address = self.address,
                     cluster = %format!("{:x}", record.cluster_id),
-                    uuid = show_uuid(&state.identity.uuid),
+                    uuid = hex::encode(&state.identity.uuid),
                     "the founding record does not name this data directory: it joins as a new store"
                 );
                 if state.identity.record.is_none() {

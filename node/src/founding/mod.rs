@@ -374,10 +374,5 @@ fn describe_unreachable(answers: &ProbeResults) -> Option<String> {
     (!silent.is_empty()).then(|| format!("no answer from {}", silent.join(", ")))
 }
 
-/// Formats the UUID of a data directory in hexadecimal.
-pub fn show_uuid(uuid: &Bytes) -> String {
-    uuid.iter().map(|b| format!("{b:02x}")).collect()
-}
-
 #[cfg(test)]
 mod tests;

@@ -86,7 +86,7 @@ fn region_not_ready_reason(cluster: &Cluster, now: ClockReading, request: &PlanR
     };
 
     let named_regions = ids.into_iter().filter(|id| *id != 0).map(|id| (cluster.region(RegionId(id)), id.to_string()));
-    let of_keys = keys.iter().map(|key| (cluster.region_of(key), format!("of key {}", hex(key))));
+    let of_keys = keys.iter().map(|key| (cluster.region_of(key), format!("of key {}", hex::encode(key))));
     named_regions.chain(of_keys).find_map(|(view, description)| match view {
         // A new PD cannot tell yet whether the region exists.
         None if awaits_first_reports(cluster, now) => {
@@ -131,7 +131,7 @@ fn split(scheduling_view: &SchedulingView<'_>, request: &SplitRegionRequest) -> 
             region(scheduling_view, request.region_id)?;
             return Err(refused(format!(
                 "key {} lies in region {}, not {}",
-                hex(&key),
+                hex::encode(&key),
                 view.id().0,
                 request.region_id
             )));
@@ -255,8 +255,4 @@ fn plan_transfer_leader(scheduling_view: &SchedulingView<'_>, request: &MoveLead
         return Err(refused(format!("the replica of region {} on store {} does not vote", view.id().0, to.0)));
     }
     admin_plan(view, vec![Step::TransferLeader { to }], format!("{to} shall lead, by hand"))
-}
-
-fn hex(key: &[u8]) -> String {
-    key.iter().map(|b| format!("{b:02x}")).collect()
 }

@@ -58,7 +58,7 @@ impl Script {
 
             let index = verification.index.0;
             let tree = verification.tree?;
-            let root: String = tree.root[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+            let root = hex::encode(&tree.root[..4]);
             writeln!(self.output, "s{id} at {index}: {} records, {root}", tree.records)?;
             trees.push((*id, tree));
         }

@@ -229,10 +229,6 @@ async fn all_regions(pd: &dyn kv::Pd) -> Result<Vec<RegionStatus>, SqlError> {
     }
 }
 
-fn hex(key: &[u8]) -> String {
-    key.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Returns the table whose key range contains `key`.
 pub(super) fn table_containing_key<'a>(catalog: &'a CatalogSnapshot, key: &[u8]) -> Option<&'a Table> {
     let (keyspace_id, storage_id, _) = keyspace::split_table_prefix(key)?;
@@ -275,8 +271,9 @@ fn add_region_row(
         let secondary = index_name(t, &range.start_key).map(str::to_owned);
         secondary.or_else(|| t.primary_key.clone())
     });
-    let visible =
-        |key: &[u8]| text(hex(visible_part(catalog, table_containing_key(catalog, key).map(|table| &**table), key)));
+    let visible = |key: &[u8]| {
+        text(hex::encode(visible_part(catalog, table_containing_key(catalog, key).map(|table| &**table), key)))
+    };
 
     rows.push(&[
         ("region_id", int_datum(region.id)),

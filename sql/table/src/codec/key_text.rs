@@ -69,7 +69,7 @@ pub fn shown_border(table: &TableDescriptor, key: &[u8]) -> String {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    format!("0x{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+    format!("0x{}", hex::encode(bytes))
 }
 
 /// Returns the name of the secondary index, plain or on expressions, that a key belongs to.
