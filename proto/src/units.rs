@@ -84,13 +84,18 @@ fn with_unit(text: &str, default_unit: Option<&str>) -> Option<String> {
     default_unit.map(|unit| format!("{text}{unit}"))
 }
 
-/// Formats a size in the largest unit that divides it.
-fn format_size(bytes: u64) -> String {
-    for (shift, unit) in [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")] {
-        if bytes > 0 && bytes.trailing_zeros() >= shift {
-            return format!("{}{unit}", bytes >> shift);
-        }
-    }
+/// Formats a size for people, with at most one decimal: `512MiB` or `59.2GiB`. [`parse_size`] reads that form.
+pub fn format_size(bytes: u64) -> String {
+    const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let power = bytes.max(1).ilog2() as usize / 10;
+    let size = bytes as f64 / (1_u64 << (10 * power)) as f64;
+    format!("{}{}", (size * 10.0).round() / 10.0, UNITS[power])
+}
 
-    format!("{bytes}B")
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn sizes_have_binary_units() {
+        assert_eq!([0, 1023, 1536, 5 << 30].map(super::format_size), ["0B", "1023B", "1.5KiB", "5GiB"]);
+    }
 }

@@ -66,7 +66,7 @@ impl FromStr for Budget {
 
     /// Parses a size with a unit, between 512 MiB and 64 TiB.
     fn from_str(text: &str) -> anyhow::Result<Budget> {
-        let bytes = tools::units::parse_size(text, None, LEAST_BYTES as u64..=64 << 40)?;
+        let bytes = proto::units::parse_size(text, None, LEAST_BYTES as u64..=64 << 40)?;
         Ok(Budget { bytes: bytes.try_into()?, nodes: 1 })
     }
 }

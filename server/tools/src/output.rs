@@ -70,15 +70,6 @@ impl Table {
     }
 }
 
-/// Formats a number of bytes for people, such as `59.2 GiB`.
-pub(crate) fn human_bytes(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    match (bytes.max(1).ilog2() as usize / 10).min(UNITS.len() - 1) {
-        0 => format!("{bytes} B"),
-        power => format!("{:.1} {}", bytes as f64 / (1_u64 << (10 * power)) as f64, UNITS[power]),
-    }
-}
-
 fn cell_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -92,11 +83,6 @@ fn cell_text(value: &Value) -> String {
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn sizes_have_binary_units() {
-        assert_eq!([0, 1023, 1536, 5 << 30].map(human_bytes), ["0 B", "1023 B", "1.5 KiB", "5.0 GiB"]);
-    }
 
     #[test]
     fn a_table_for_people_and_for_programs() {

@@ -3,7 +3,7 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use anyhow::ensure;
-pub use proto::units::{DAY, DURATION_MAX, SECOND, parse_duration, parse_size};
+pub use proto::units::{DAY, DURATION_MAX, SECOND, parse_duration};
 
 /// Returns the parser of a flag for a duration in `range`, whose default unit is the second.
 pub fn duration_or_seconds(range: RangeInclusive<Duration>) -> impl Fn(&str) -> anyhow::Result<Duration> + Clone {

@@ -7,7 +7,6 @@
 //! ```
 
 mod child;
-mod http_client;
 mod load;
 mod nodes;
 mod ports;
@@ -88,7 +87,7 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
     let ports = (0..options.nodes).map(|index| allocator.node(index, options.flight)).collect::<Result<_, _>>()?;
 
     let memory_mib = (options.memory.unwrap_or_default().bytes() >> 20) / usize::from(options.nodes);
-    let nodes = Nodes::new(ports, data_dir, memory_mib.max(NODE_MEMORY_MIB_MIN), options.key, options.log);
+    let nodes = Nodes::new(ports, data_dir, memory_mib.max(NODE_MEMORY_MIB_MIN), options.key, options.log)?;
     // Use a single-threaded runtime, so that the main thread starts all child processes. Linux kills a child
     // (PR_SET_PDEATHSIG) as soon as the thread that started it exits, even if the demo is still running.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

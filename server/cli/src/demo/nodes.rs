@@ -2,22 +2,17 @@
 
 use std::{
     ffi::OsString,
-    net::SocketAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use anyhow::ensure;
-use axum::{body::Body, http::Request};
 use kv::{Clock, Instant, MonotonicClock};
 use parking_lot::Mutex;
 use platform::clock::SystemClock;
 use tools::encryption_key::EncryptionKeyOptions;
 
-use super::{
-    child::{ChildProcess, last_line},
-    http_client::send,
-};
+use super::child::{ChildProcess, last_line};
 use crate::{
     banner::Ports,
     logging::{LogFormat, LogOptions},
@@ -25,6 +20,8 @@ use crate::{
 
 /// The pause between two checks whether a new node is ready.
 const READY_PAUSE: Duration = Duration::from_millis(100);
+/// How long a node may take to answer. The node's own timeouts are shorter.
+const NODE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Identifies one process of a node, by the node's index and the time of the start.
 pub(super) type NodeProcess = (usize, Instant);
@@ -36,6 +33,8 @@ pub(super) struct Nodes {
     memory_mib: usize,
     key: EncryptionKeyOptions,
     log: LogOptions,
+    /// The client of the nodes' HTTP ports.
+    pub http: reqwest::Client,
     /// The process of each node that was started, with the time of its start.
     processes: Mutex<Vec<Option<(ChildProcess, Instant)>>>,
 }
@@ -48,9 +47,13 @@ impl Nodes {
         memory_mib: usize,
         key: EncryptionKeyOptions,
         log: LogOptions,
-    ) -> Nodes {
+    ) -> anyhow::Result<Nodes> {
+        // The nodes run on this machine, without TLS. A kept connection could lead to one that has been killed.
+        let local = reqwest::Client::builder().no_proxy().tls_built_in_root_certs(false).pool_max_idle_per_host(0);
+        let http = local.redirect(reqwest::redirect::Policy::none()).timeout(NODE_TIMEOUT).build()?;
+
         let processes = Mutex::new(ports.iter().map(|_| None).collect());
-        Nodes { ports, data_dir, memory_mib, key, log, processes }
+        Ok(Nodes { ports, data_dir, memory_mib, key, log, http, processes })
     }
 
     pub fn ports(&self) -> &[Ports] {
@@ -148,7 +151,8 @@ impl Nodes {
         }
 
         for ports in &self.ports {
-            while !is_ready(ports.http).await {
+            let readyz = format!("http://{}/readyz", ports.http);
+            while !self.http.get(&readyz).send().await.is_ok_and(|response| response.status().is_success()) {
                 for index in 0..self.ports.len() {
                     let is_running = self.running_since(index).is_some();
                     ensure!(is_running, "node {} has ended: {}", index + 1, last_line(&self.log_file(index)));
@@ -158,11 +162,4 @@ impl Nodes {
         }
         Ok(())
     }
-}
-
-async fn is_ready(http: SocketAddr) -> bool {
-    let Ok(request) = Request::get("/readyz").header("host", http.to_string()).body(Body::empty()) else {
-        return false;
-    };
-    send(http, request).await.is_ok_and(|response| response.status().is_success())
 }

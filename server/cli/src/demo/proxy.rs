@@ -5,14 +5,13 @@ use std::{net::SocketAddr, sync::Arc};
 
 use axum::{
     Router,
-    body::Body,
-    extract::{Request, State},
-    http::{HeaderMap, header},
+    body::{Body, Bytes},
+    extract::State,
+    http::{Method, Uri, header, request::Parts},
     middleware,
     response::Response,
     routing::{any, get, post},
 };
-use bytes::Bytes;
 use console_api::{
     guard::{self, Site},
     reply::{ApiError, Reply, json, read_body, read_json},
@@ -20,7 +19,7 @@ use console_api::{
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{http_client::send, nodes::Nodes};
+use super::nodes::Nodes;
 
 /// Returns the HTTP routes of the demo's web console, which listens on `address`.
 pub(super) fn router(nodes: Arc<Nodes>, address: SocketAddr) -> Router {
@@ -35,15 +34,24 @@ pub(super) fn router(nodes: Arc<Nodes>, address: SocketAddr) -> Router {
         .with_state(nodes)
 }
 
-async fn send_to_oldest_node(nodes: &Nodes, request: Request) -> Result<Response<Bytes>, ApiError> {
+/// Sends a request to the node that has run longest, and reads its whole response.
+async fn send_to_oldest_node(nodes: &Nodes, head: Parts, body: Bytes) -> Result<Response<Bytes>, ApiError> {
     let node = nodes.oldest().ok_or_else(|| ApiError::unavailable("all nodes are stopped"))?;
-    send(node.http, request).await.map_err(|error| ApiError::unavailable(format!("the node does not answer: {error}")))
+    let no_answer = |error: reqwest::Error| ApiError::unavailable(format!("the node does not answer: {error}"));
+
+    let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+    let request = nodes.http.request(head.method, format!("http://{}{path}", node.http));
+    let answer = request.headers(head.headers).body(body).send().await.map_err(no_answer)?;
+
+    let mut response = Response::new(Bytes::new());
+    *response.status_mut() = answer.status();
+    *response.headers_mut() = answer.headers().clone();
+    *response.body_mut() = answer.bytes().await.map_err(no_answer)?;
+    Ok(response)
 }
 
-async fn forward(State(nodes): State<Arc<Nodes>>, request: Request) -> Reply {
-    let (head, body) = request.into_parts();
-    let request = Request::from_parts(head, Body::from(read_body(body).await?));
-    Ok(send_to_oldest_node(&nodes, request).await?.map(Body::from))
+async fn forward(State(nodes): State<Arc<Nodes>>, head: Parts, body: Body) -> Reply {
+    Ok(send_to_oldest_node(&nodes, head, read_body(body).await?).await?.map(Body::from))
 }
 
 /// `GET /api/demo`: lists the demo's nodes, and whether each is running. It needs no login, because nobody can log in
@@ -73,15 +81,15 @@ async fn start_node(State(nodes): State<Arc<Nodes>>, body: Body) -> Reply {
 }
 
 /// `POST /api/demo/stop`: kills a node. A running node must first confirm that the client is logged in as a superuser.
-async fn stop_node(State(nodes): State<Arc<Nodes>>, mut headers: HeaderMap, body: Body) -> Reply {
+async fn stop_node(State(nodes): State<Arc<Nodes>>, mut head: Parts, body: Body) -> Reply {
     let index = parse_node_index(&nodes, body).await?;
 
-    let mut request = Request::get("/api/session").body(Body::empty()).map_err(ApiError::bad_request)?;
-    headers.remove(header::CONTENT_LENGTH);
-    headers.remove(header::TRANSFER_ENCODING);
-    *request.headers_mut() = headers;
+    head.method = Method::GET;
+    head.uri = Uri::from_static("/api/session");
+    head.headers.remove(header::CONTENT_LENGTH);
+    head.headers.remove(header::TRANSFER_ENCODING);
 
-    let session = send_to_oldest_node(&nodes, request).await?;
+    let session = send_to_oldest_node(&nodes, head, Bytes::new()).await?;
     if !session.status().is_success() {
         return Ok(session.map(Body::from));
     }

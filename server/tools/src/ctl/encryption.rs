@@ -10,13 +10,14 @@ use platform::{
     channels::Channels,
     clock::SystemClock,
 };
+use proto::units::format_size;
 use raftstore::MonotonicClock;
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 
 use super::{Client, describe_status, message, parse_timeout, utc_text};
 use crate::{
-    output::{Output, Table, human_bytes},
+    output::{Output, Table},
     remote::EndpointOptions,
 };
 
@@ -113,7 +114,7 @@ async fn retire_data_keys(
         }
 
         let old_bytes = old_keys.iter().map(|key| key.file_bytes + key.log_bytes).sum();
-        let remainder = format!("{} are left under {} old keys", human_bytes(old_bytes), old_keys.len());
+        let remainder = format!("{} are left under {} old keys", format_size(old_bytes), old_keys.len());
         ensure!(SystemClock.now().since(started) < timeout, "after {} s, {remainder}", timeout.as_secs_f64());
         progress.set_message(remainder);
 

@@ -2,10 +2,11 @@
 
 use clap::Subcommand;
 use platform::admin_api::{GetStoreRequest, ListStoresRequest, Store, UndrainStoreRequest, ms_of};
+use proto::units::format_size;
 use serde_json::json;
 
 use super::{Client, WaitOptions, message, operation::Change, region::requests_per_second};
-use crate::output::{Output, Table, human_bytes};
+use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum StoreCommand {
@@ -83,7 +84,7 @@ fn summary_table(stores: &[Store]) -> Table {
             json!(state_name(store)),
             json!(store.replica_count),
             json!(store.leader_count),
-            json!(human_bytes(store.available_bytes)),
+            json!(format_size(store.available_bytes)),
             json!(format!("{}%", store.cpu_percent)),
             json!(requests_per_second(store.load)),
             json!(store.release),
