@@ -20,7 +20,7 @@ from tests.harness.servers import FlareDB, Postgres, reference_bin
 
 SCRIPT = pathlib.Path(__file__).parent.parent / "psql" / "expressions" / "expression_matrix.sql"
 # pg_dump 18.6 writes domains before casts, so PostgreSQL itself cannot restore these cells
-# (findings/postgres_dump_domain_cast.sh).
+# (tests/upstream/postgres_dump_domain_cast.sh).
 WITHOUT_DOMAINS_OVER_CASTS = r"""
 DELETE FROM cells WHERE place = 'domain' AND kind LIKE 'user cast%' RETURNING format('DROP DOMAIN cell_%s_%s', p, k) \gexec
 """

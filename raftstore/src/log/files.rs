@@ -164,8 +164,8 @@ impl FileLog {
     }
 
     /// Drops the truncated entries that recovery has brought back. raft-engine forgets a truncation when it purges its
-    /// file, and may still have the entries in a file of rewritten ones (`findings/raft_engine_compact.sh`). They may
-    /// be under a retired data key, and raft-engine panics at an append that does not follow them.
+    /// file, and may still have the entries in a file of rewritten ones (`tests/upstream/raft_engine_compact.sh`). They
+    /// may be under a retired data key, and raft-engine panics at an append that does not follow them.
     fn repeat_lost_truncations(&self) -> Result<(), LogError> {
         let mut batch = LogBatch::default();
         for region in self.engine.raft_groups().into_iter().map(RegionId) {
@@ -302,7 +302,7 @@ impl FileLog {
         }
 
         // An empty batch still has to make the earlier writes durable, and to reveal a hanging disk. raft-engine 0.4
-        // skips its sync, so it gets a dummy record.
+        // skips its sync, so it gets a dummy record (`tests/upstream/raft_engine_sync.sh`).
         if writes.is_empty() {
             if !sync {
                 return Ok(());

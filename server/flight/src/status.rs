@@ -15,7 +15,7 @@ pub(super) fn of(error: SqlError) -> Status {
         ("42501", _) => Code::PermissionDenied,
         ("42P01" | "3D000" | "3F000" | "26000" | "58P01", _) => Code::NotFound,
         ("42P07" | "42710" | "23505", _) => Code::AlreadyExists,
-        // On CANCELLED, pyarrow would raise KeyboardInterrupt (`findings/pyarrow_flight_cancelled.sh`).
+        // On CANCELLED, pyarrow would raise KeyboardInterrupt (`tests/upstream/pyarrow_flight_cancelled.sh`).
         ("57014", _) => Code::DeadlineExceeded,
         ("08P01", _) | (_, "22" | "23" | "42" | "54") => Code::InvalidArgument,
         (_, "28") => Code::Unauthenticated,

@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 /// The maximum number of entries in one node (chunk) of the tree. A change copies each node that it touches.
 const CHUNK: usize = 32;
 /// The most entries for one call of the library's `insert_many`, whose time grows with the square of their number (see
-/// `findings/chunkmap_insert_many.sh`).
+/// `tests/upstream/chunkmap_insert_many.sh`).
 const INSERT_BATCH: usize = 32 * CHUNK;
 
 /// A wrapper around the map of the crate `immutable-chunkmap`. Keys and values should be cheap to clone.
@@ -63,7 +63,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 
     /// Returns the keys in ascending order. `SharedMap` offers no range lookup, because `range` in `immutable-chunkmap`
-    /// walks all keys below the range (see `findings/chunkmap_range.sh`).
+    /// walks all keys below the range (see `tests/upstream/chunkmap_range.sh`).
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         self.iter().map(|(key, _)| key)
     }

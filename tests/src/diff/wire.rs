@@ -31,7 +31,7 @@ impl<'a> FromSql<'a> for Cell {
             Type::TEXT | Type::VARCHAR | Type::BPCHAR => String::from_utf8_lossy(raw).into_owned(),
             Type::NUMERIC => decode_numeric(raw).ok_or("not a numeric")?,
             // Leave the "has nulls" flag of a binary array out of the comparison, because in PostgreSQL it depends on
-            // how the array is stored. See `findings/postgres_array_null_flag.sh`.
+            // how the array is stored. See `tests/upstream/postgres_array_null_flag.sh`.
             _ if matches!(wire_type.kind(), Kind::Array(_)) && raw.len() >= 8 => hex(&raw[..4]) + &hex(&raw[8..]),
             _ => hex(raw),
         }))

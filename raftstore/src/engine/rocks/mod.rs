@@ -91,8 +91,8 @@ const COMPACTION_TRIGGER_DELETIONS: usize = 8 << 10;
 const COMPACTION_TRIGGER_DELETION_RATIO: f64 = 0.5;
 
 /// A RocksDB option that works around needless compactions. By default, RocksDB immediately rewrites each file that was
-/// ingested while a snapshot was open (see `findings/rocksdb_ingest_rewrite.sh`). That cannot be turned off, so it is
-/// delayed by 30 days.
+/// ingested while a snapshot was open (see `tests/upstream/rocksdb_ingest_rewrite.sh`). That cannot be turned off, so
+/// it is delayed by 30 days.
 const DELAY_BOTTOMMOST_COMPACTION_OPTION: &str = "bottommost_file_compaction_delay=2592000";
 
 /// A RocksDB option that records a checksum of each whole SST file in the manifest.

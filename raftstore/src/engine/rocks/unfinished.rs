@@ -23,7 +23,8 @@ pub(super) fn clear_unfinished_files(directory: &Path, encryption: &Encryption) 
 
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
-        // RocksDB never deletes an unfinished file of options, whose data key could then not be retired.
+        // RocksDB never deletes an unfinished file of options, whose data key could then not be retired
+        // (`tests/upstream/rocksdb_options_temp_file.sh`).
         if path.extension().is_some_and(|extension| extension == "dbtmp") {
             fs::remove_file(&path)?;
         } else if is_wal(&path) && FileHeader::read(&path)?.is_none() {

@@ -285,7 +285,7 @@ async fn place(view: &ClusterView, scan: &RegionScan, nodes: &[Node], options: O
 /// Fails if other nodes cannot run `plan`.
 fn check_portable(view: &ClusterView, plan: &Plan) -> Result<()> {
     plan.apply(|node| {
-        // `datafusion-proto` cuts a limit and an offset to 32 bits (`findings/datafusion_proto_limit.sh`).
+        // `datafusion-proto` cuts a limit and an offset to 32 bits (`tests/upstream/datafusion_proto_limit.sh`).
         let offset = node.downcast_ref::<GlobalLimitExec>().map(GlobalLimitExec::skip);
         if node.fetch().max(offset).is_some_and(|rows| rows > i32::MAX as usize) {
             return Err(exec_datafusion_err!("a large limit"));

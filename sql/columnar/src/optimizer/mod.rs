@@ -12,6 +12,10 @@
 //!
 //! No pass reads what DataFusion infers about a plan, such as nullability or functional dependencies. `join_filters`,
 //! `join_mode` and `short_circuit` apply to each step while the query runs (`adaptive`).
+//!
+//! DataFusion's other rules give wrong rows. In `tests/upstream`, see `datafusion_aggregate_filter.sh`,
+//! `datafusion_group_order.sh`, `datafusion_in_lists.sh`, `datafusion_null_safe_join.sh` and
+//! `datafusion_subquery_null.sh`.
 
 mod columns;
 mod conditions;

@@ -1,8 +1,8 @@
 //! Short-circuit evaluation of AND and OR.
 //!
 //! PostgreSQL skips the right operand once the left one decides the result, so `g <> 0 AND 10 / g > 2` never divides by
-//! zero. DataFusion usually computes both operands for the whole batch (`findings/datafusion_short_circuit.sh`). This
-//! pass rewrites the plan so that an operand that may fail is evaluated only on the rows that need it:
+//! zero. DataFusion usually computes both operands for the whole batch (`tests/upstream/datafusion_short_circuit.sh`).
+//! This pass rewrites the plan so that an operand that may fail is evaluated only on the rows that need it:
 //!
 //! ```text
 //!   WHERE a AND b        Filter b over Filter a
