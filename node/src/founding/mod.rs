@@ -30,7 +30,6 @@
 pub mod fork;
 pub mod record;
 
-use bytes::Bytes;
 use proto::{
     StoreId,
     version::OLDEST,

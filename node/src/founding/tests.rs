@@ -6,6 +6,7 @@ use std::{
     error::Error,
 };
 
+use bytes::Bytes;
 use goldenscript::{Command, Context, Runner};
 use proptest::prelude::*;
 use test_each_file::test_each_path;

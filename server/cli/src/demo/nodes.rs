@@ -82,12 +82,17 @@ impl Nodes {
         running.min().map(|(_, index)| self.ports[index])
     }
 
+    async fn is_ready(&self, node: &Ports) -> bool {
+        let answer = self.http.get(format!("http://{}/readyz", node.http)).send().await;
+        answer.is_ok_and(|response| response.status().is_success())
+    }
+
     /// Returns the processes that serve SQL.
     pub async fn ready_processes(&self) -> Vec<NodeProcess> {
         let mut ready = Vec::new();
         for (index, ports) in self.ports.iter().enumerate() {
             if let Some(started) = self.running_since(index)
-                && is_ready(ports.http).await
+                && self.is_ready(ports).await
             {
                 ready.push((index, started));
             }
@@ -151,8 +156,7 @@ impl Nodes {
         }
 
         for ports in &self.ports {
-            let readyz = format!("http://{}/readyz", ports.http);
-            while !self.http.get(&readyz).send().await.is_ok_and(|response| response.status().is_success()) {
+            while !self.is_ready(ports).await {
                 for index in 0..self.ports.len() {
                     let is_running = self.running_since(index).is_some();
                     ensure!(is_running, "node {} has ended: {}", index + 1, last_line(&self.log_file(index)));
