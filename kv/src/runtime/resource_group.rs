@@ -4,9 +4,8 @@
 //! polled, so the code between a session and the transport does not pass it on. Requests carry it to the stores, and
 //! the bulk tasks that a statement spawns inherit it.
 //!
-//! A runtime polls its tasks in arrival order, so a group with a thousand tasks would get nearly all of its time. While
-//! a group is above its share, its bulk tasks therefore queue for a few permits, and only the holders reach the
-//! runtime.
+//! A runtime polls its tasks in arrival order, so a group with a thousand tasks would get nearly all of its time. While a
+//! group is above its share, its bulk tasks therefore queue for a few permits, and only the holders reach the runtime.
 //!
 //! Reading a thread's CPU clock is a system call, so it is done rarely:
 //!

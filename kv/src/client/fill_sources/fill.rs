@@ -181,11 +181,11 @@ impl Client {
         })
     }
 
-    /// Fills about 1 MiB of the first gaps in `range`. Returns the key up to which `range` is filled now, and the
-    /// number of keys that were copied. Returns `None` if `range` has no gap.
+    /// Fills about 1 MiB of the first gaps in `range`. Returns the key up to which `range` is filled now, and the number
+    /// of keys that were copied. Returns `None` if `range` has no gap.
     ///
-    /// Fails with [`Error::DiskFull`] if there is no room for this `kind` of fill, and with [`Error::SnapshotTooOld`]
-    /// if the fill source's snapshot is gone.
+    /// Fails with [`Error::DiskFull`] if there is no room for this `kind` of fill, and with [`Error::SnapshotTooOld`] if
+    /// the fill source's snapshot is gone.
     pub async fn fill_first_gaps(&self, range: &KeyRange, kind: FillKind) -> Result<Option<(Bytes, usize)>, Error> {
         let reverse = false;
         let plan = self.inner.fill_sources.unfilled.read().plan_fill_of_first_gaps(range);

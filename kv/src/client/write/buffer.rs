@@ -113,8 +113,7 @@ struct BufferedWrite {
     /// The key's overwritten writes that running statements still read, with their generations, oldest first.
     older_versions: Vec<(u64, Write)>,
     move_history: Option<Box<RowMoveHistory>>,
-    /// The generation in which the key last got a new row, by an insert or a move. Zero if the buffer has no such
-    /// write.
+    /// The generation in which the key last got a new row, by an insert or a move. Zero if the buffer has no such write.
     inserted_in: u64,
     /// Whether the key relies on another key's conflict check, as an index entry relies on its row's. See
     /// [`Buffer::write_without_conflict_check`]. A key that no other transaction can write counts as covered too.

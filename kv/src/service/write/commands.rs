@@ -202,8 +202,8 @@ impl RequestContext<'_> {
         Ok((self.are_lock_leases_valid(request).then_some(commit_ts), memory_locks))
     }
 
-    /// Returns whether the lock leases that a prewrite relies on, if any, still hold. Call it after the commit
-    /// timestamp is chosen, to prove that the rows were still locked then.
+    /// Returns whether the lock leases that a prewrite relies on, if any, still hold. Call it after the commit timestamp
+    /// is chosen, to prove that the rows were still locked then.
     pub(super) fn are_lock_leases_valid(&self, request: &PrewriteRequest) -> bool {
         !request.needs_lock_lease || self.is_lock_lease_valid(request.lock_lease_end)
     }

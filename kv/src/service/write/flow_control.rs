@@ -207,8 +207,8 @@ impl FlowControl {
         let committed = writes.iter().filter(|(after, _)| *after < log.committed);
         let lag: usize = committed.map(|(_, bytes)| bytes).sum();
 
-        // The lag's pressure rises from 0 at the low threshold to 1 at the high one. A store outside the quorum gives
-        // no more either, so that it cannot stop the region.
+        // The lag's pressure rises from 0 at the low threshold to 1 at the high one. A store outside the quorum gives no
+        // more either, so that it cannot stop the region.
         let lag_pressure = (lag.clamp(low, high) - low) as f64 / (high - low) as f64;
         let debt_pressure = pressure_of_debt(debt.quorum.max(debt.highest.min(HIGH_DEBT)));
         let delay = self.large_writes.enqueue_write(now, share, bytes, lag_pressure.max(debt_pressure), debt.quorum)?;

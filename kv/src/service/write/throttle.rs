@@ -65,8 +65,7 @@ impl RequestContext<'_> {
         let inner = self.inner;
         let region = self.addressed_region.region;
         let control = &inner.throttle.flow_control;
-        // Any write is delayed while the state engines are behind. A large one also depends on how far replication
-        // lags.
+        // Any write is delayed while the state engines are behind. A large one also depends on how far replication lags.
         let debt = inner.store.region_debt(region);
         let replication = if bytes >= LARGE_WRITE_BYTES { inner.store.replication(region) } else { None };
         let delay = match replication {

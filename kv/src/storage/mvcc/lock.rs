@@ -3,8 +3,8 @@
 //! ```text
 //! lock      01 ‖ kind u8 ‖ start_ts u64 ‖ ttl_ms u64 ‖ min_commit_ts u64 ‖ primary length u32 ‖ primary ‖ value
 //!           kind 00 put, 01 delete, 02 no change (only the put has a value); integers are big-endian
-//! async     the same with 80 added to the kind, and before the value: number of secondaries u32 ‖ (length u32 ‖ key)
-//! each spilled   the same with 40 added, and before the value: spill u64 ‖ generation u64 ‖ mode u8 ‖
+//! async     the same with 80 added to the kind, and before the value: number of secondaries u32 ‖ (length u32 ‖ key) each
+//! spilled   the same with 40 added, and before the value: spill u64 ‖ generation u64 ‖ mode u8 ‖
 //!           number of earlier writes u32 ‖ (generation u64 ‖ kind u8 ‖ length u32 ‖ value) each, oldest first
 //!           mode 00 excludes all row locks, 01 allows KEY SHARE
 //! row end   the same with 20 added, and before the value a row end (see `row_end.rs`)

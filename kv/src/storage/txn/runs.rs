@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   prewrite   new locks ──► put(run)                  the primary stays a single lock, and decides as always
-//!   commit     all keys of a run ──► unpack(run)       each replica writes the versions; the values do not travel
-//!   again otherwise  a key's lock changes ──► dissolve(run)  the run's other keys get single locks in the same batch
+//!   commit     all keys of a run ──► unpack(run)       each replica writes the versions; the values do not travel again
+//!   otherwise  a key's lock changes ──► dissolve(run)  the run's other keys get single locks in the same batch
 //! ```
 //!
 //! A key has at most one lock, single or in a run. Dissolving changes no lock's meaning, and is done at apply time. So

@@ -1,9 +1,8 @@
 //! Sorted writes: a part of a large transaction that takes no row locks, because its run locks serve as such. Pure
 //! logic, without I/O.
 //!
-//! The writes travel as a [`SortedRun`] whose values are `kind u8 ‖ tag varint ‖ value`. The leader locks only keys
-//! that are free and unchanged. It names the others, which the client then locks, checks and writes in the ordinary
-//! way.
+//! The writes travel as a [`SortedRun`] whose values are `kind u8 ‖ tag varint ‖ value`. The leader locks only keys that
+//! are free and unchanged. It names the others, which the client then locks, checks and writes in the ordinary way.
 
 use proto::{
     Batch, Timestamp,
