@@ -91,12 +91,6 @@ impl Error {
     }
 }
 
-impl From<crate::PdError> for Error {
-    fn from(error: crate::PdError) -> Self {
-        Error::Unavailable(error.to_string())
-    }
-}
-
 /// A key error from a store, split into the cases that the client handles itself and final errors.
 pub(crate) enum KeyErrorClass {
     /// A lock blocks the request. Resolve it or wait, then retry.

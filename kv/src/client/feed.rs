@@ -19,16 +19,12 @@ use proto::{
 use raftstore::Instant;
 
 use super::{
-    Client,
     locks::resolver::{LOCKS_PER_RESOLVE_BATCH, TxnOutcome},
-    routing::{
-        backoff::{Backoff, FIRST_ATTEMPT_TIMEOUT},
-        route::{Deadline, unexpected_key_error, unexpected_response_error},
-    },
+    routing::{Backoff, Deadline, backoff::FIRST_ATTEMPT_TIMEOUT, unexpected_key_error, unexpected_response_error},
     txn::active_timestamps::TimestampGuard,
 };
 use crate::{
-    Error,
+    Client, Error,
     error::KeyErrorClass,
     feed::{
         Change, FeedOptions, FeedQuery,

@@ -10,16 +10,11 @@ use proto::{
 };
 
 use super::{
-    Client, ScanOptions, Txn,
     commit::driver::MAX_REQUEST_BYTES,
     locks::resolver::LockResolveState,
-    routing::{
-        backoff::Backoff,
-        region_map::Route,
-        route::{ReadSource, unexpected_key_error, unexpected_response_error},
-    },
+    routing::{Backoff, ReadSource, Route, unexpected_key_error, unexpected_response_error},
 };
-use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
+use crate::{Client, Error, ScanOptions, SortedRun, SortedRunBuilder, Txn, error::KeyErrorClass};
 
 /// Maximum number of concurrent load requests. With two, the leader builds one SST file while the replicas ingest
 /// another.

@@ -6,14 +6,8 @@ use proto::{
     wire::{FlushSequencesRequest, SequenceRequest, SequenceState, kv_request::Body, kv_response},
 };
 
-use super::{
-    Client,
-    routing::{
-        backoff::Backoff,
-        route::{ReadSource, unexpected_key_error, unexpected_response_error},
-    },
-};
-use crate::{Error, error::KeyErrorClass};
+use super::routing::{Backoff, ReadSource, unexpected_key_error, unexpected_response_error};
+use crate::{Client, Error, error::KeyErrorClass};
 
 impl Client {
     /// Sends a request to the leader of a sequence. Returns `None` if the sequence's key was deleted. The caller

@@ -7,7 +7,6 @@ use proto::Timestamp;
 use raftstore::Instant;
 
 use super::{
-    ClientConfig, RoundTrips,
     fill_sources::state::FillSources,
     locks::holders::LockHeartbeat,
     read::lease_table::ReadLeases,
@@ -20,7 +19,8 @@ use super::{
     txn::active_timestamps::ActiveTimestamps,
 };
 use crate::{
-    Clock, Error, JobScheduler, Pd, Rpc, Shortcuts, Spawn, concurrency::conflicts::ConflictTracker, planted::Planted,
+    ClientConfig, Clock, Error, JobScheduler, Pd, RoundTrips, Rpc, Shortcuts, Spawn,
+    concurrency::conflicts::ConflictTracker, planted::Planted,
 };
 
 /// Runs transactions. Cheap to clone; clones share the region map.

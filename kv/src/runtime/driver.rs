@@ -19,6 +19,7 @@ use raftstore::{MonotonicClock, Target};
 use super::supervisor::Supervisor;
 use crate::{
     concurrency::{deadlock::Deadlock, row_locks::WaitEdge},
+    error::Error,
     storage::PackedRows,
 };
 
@@ -92,6 +93,12 @@ pub enum PdError {
     /// PD rejected the request.
     #[error("PD refused: {0}")]
     Refused(String),
+}
+
+impl From<PdError> for Error {
+    fn from(error: PdError) -> Self {
+        Error::Unavailable(error.to_string())
+    }
 }
 
 /// The client of the placement driver, for transactions and gateways. Finds PD's leader and retries by itself, within a

@@ -12,11 +12,10 @@ use proto::{
 use raftstore::Target;
 
 use super::{
-    Service,
     request::{BUSY_BACKOFF_MS, RequestContext},
     state::SharedServiceState,
 };
-use crate::Reply;
+use crate::{Reply, Service};
 
 /// The timeout of a request that specifies no deadline.
 pub(super) const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

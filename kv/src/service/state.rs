@@ -7,7 +7,6 @@ use proto::{Timestamp, wire::SafePointGrant};
 use raftstore::Instant;
 
 use super::{
-    FollowerReads,
     caches::state::Caches,
     counters::WriteThrottle,
     locks::lock_table::RowLockTable,
@@ -17,7 +16,7 @@ use super::{
     write::{callers::CallerRegistry, decided_commits, latch_table::LatchTable, pushed_commit_txns},
 };
 use crate::{
-    Clock, GatewayService, Pd, RegionStore, Spawn, StoreScan, VectorSearch,
+    Clock, FollowerReads, GatewayService, Pd, RegionStore, Spawn, StoreScan, VectorSearch,
     client::Client,
     concurrency::{conflicts::ConflictTracker, memory_locks::ConcurrencyManager},
     planted::PlantedSlot,

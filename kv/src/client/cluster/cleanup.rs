@@ -12,11 +12,10 @@ use proto::{
 
 use super::hibernated_regions;
 use crate::{
-    Error, Job, JobKind,
+    Client, Error, Job, JobKind,
     client::{
-        Client,
         locks::resolver::LockResolveState,
-        routing::route::{ReadSource, unexpected_key_error, unexpected_response_error},
+        routing::{ReadSource, unexpected_key_error, unexpected_response_error},
     },
     error::KeyErrorClass,
 };

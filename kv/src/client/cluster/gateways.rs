@@ -14,8 +14,8 @@ use proto::{
 };
 
 use crate::{
-    Error,
-    client::{Client, routing::route::unexpected_response_error},
+    Client, Error,
+    client::routing::unexpected_response_error,
     runtime::{Job, supersedes_new_job},
 };
 

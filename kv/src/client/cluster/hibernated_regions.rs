@@ -8,7 +8,7 @@ use proto::{
     wire::{SleepersRequest, SleepersResponse, kv_request, kv_response},
 };
 
-use crate::{Error, client::Client};
+use crate::{Client, Error};
 
 impl Client {
     /// Returns the sorted ranges of hibernating regions that have no lock of a transaction that started before

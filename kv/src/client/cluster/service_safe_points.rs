@@ -10,7 +10,7 @@ use proto::{
     },
 };
 
-use crate::{Error, TableClaims, client::Client};
+use crate::{Client, Error, TableClaims};
 
 impl Client {
     /// Keeps everything that snapshots from `ts` on can read, for `ttl` from now, also across restarts of all nodes.

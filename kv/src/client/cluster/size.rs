@@ -6,11 +6,8 @@ use proto::{
 };
 
 use crate::{
-    Error,
-    client::{
-        Client,
-        routing::route::{ReadSource, unexpected_key_error, unexpected_response_error},
-    },
+    Client, Error,
+    client::routing::{ReadSource, unexpected_key_error, unexpected_response_error},
 };
 
 impl Client {

@@ -30,14 +30,12 @@ use super::{
     plan::Floor,
 };
 use crate::{
-    Error, Reply, Shortcut,
+    COMMIT_MEMORY, Client, Error, Reply, Shortcut,
     client::{
-        COMMIT_MEMORY, Client,
         locks::resolver::LockResolveState,
         routing::{
-            backoff::{Backoff, LARGE_WRITE_KEYS, timeout_for_attempt, write_timeout},
-            region_map::Route,
-            route::{AttemptOutcome, Deadline, unexpected_key_error, unexpected_response_error},
+            AttemptOutcome, Backoff, Deadline, LARGE_WRITE_KEYS, Route, backoff::timeout_for_attempt,
+            unexpected_key_error, unexpected_response_error, write_timeout,
         },
         serializable::validate::ValidationParams,
     },

@@ -6,9 +6,9 @@ use proto::{KeyRange, Timestamp, wire::Mutation};
 
 use super::{gate::CommitGate, options::CommitBound, plan::CommitPlan};
 use crate::{
-    Error,
+    Client, Error, Txn,
     client::{
-        Client, Txn, locks::held_locks::LockToVerify, routing::stores::UntimestampedReadCounts,
+        locks::held_locks::LockToVerify, routing::stores::UntimestampedReadCounts,
         serializable::tracked_reads::TrackedReads,
     },
     planted::Planted,

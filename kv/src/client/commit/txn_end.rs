@@ -18,11 +18,10 @@ use super::{
     spill::state::SpillState,
 };
 use crate::{
-    Error, Shortcut,
+    Client, CommitOptions, CommitTsFloor, Error, LockRelease, Shortcut, Txn,
     client::{
-        Client, CommitOptions, CommitTsFloor, LockRelease, Txn,
         locks::held_locks::{DowngradeRequest, HeldRowLocks, LockToVerify},
-        routing::backoff::LARGE_WRITE_KEYS,
+        routing::LARGE_WRITE_KEYS,
         serializable::tracked_reads::TrackedReads,
         speculation::log::SpeculativeRead,
         txn::state::SharedTxnState,

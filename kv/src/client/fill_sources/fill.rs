@@ -12,11 +12,8 @@ use proto::{
 
 use super::unfilled::{FillPlan, FillSource};
 use crate::{
-    Error, SortedRunBuilder,
-    client::{Client, FillKind, SpanOptions, read::point::PointReadOptions},
-    concurrency::read_set::prefix_range,
-    planted::Planted,
-    storage::packed::iter_packed_rows,
+    Client, Error, FillKind, SortedRunBuilder, SpanOptions, client::read::point::PointReadOptions,
+    concurrency::read_set::prefix_range, planted::Planted, storage::packed::iter_packed_rows,
 };
 
 /// The least number of keys that each span of a fill gets.
@@ -73,7 +70,7 @@ impl Client {
 
     /// Returns whether the table of `key` has a fill source.
     #[inline]
-    pub fn has_fill_source(&self, key: &[u8]) -> bool {
+    pub(crate) fn has_fill_source(&self, key: &[u8]) -> bool {
         self.has_fill_sources() && self.inner.fill_sources.unfilled.read().fill_source_of(key).is_some()
     }
 

@@ -29,9 +29,8 @@ use super::{
     unfilled::FillSource,
 };
 use crate::{
-    Error, PackedRows,
+    Client, Error, PackedRows, SpanOptions, SpanPage,
     client::{
-        Client, SpanOptions, SpanPage,
         read::{
             point::PointReadOptions,
             spans::{merge_own_writes, remaining_span},

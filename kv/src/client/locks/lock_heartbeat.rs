@@ -11,10 +11,7 @@ use proto::{
 };
 
 use super::holders::LockHolder;
-use crate::{
-    Supervise,
-    client::{Client, Txn},
-};
+use crate::{Client, Supervise, Txn};
 
 /// Maximum number of transactions in one keep-alive message.
 const MAX_TXNS_PER_HEARTBEAT: usize = 10_000;

@@ -9,11 +9,8 @@ use proto::{
 
 use super::held_locks::LockToVerify;
 use crate::{
-    Error, Reply,
-    client::{
-        Client, Txn,
-        routing::route::{Deadline, ReadSource, unexpected_response_error},
-    },
+    Client, Error, Reply, Txn,
+    client::routing::{Deadline, ReadSource, unexpected_response_error},
 };
 
 /// Maximum bytes of the keys whose shared row locks are merged into one lock (a pack). They are sent in one message.

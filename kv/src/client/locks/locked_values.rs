@@ -11,10 +11,7 @@ use super::{
     held_locks::LockedValues,
     row_locks::{LockedRow, RowLock},
 };
-use crate::{
-    Shortcut,
-    client::{Txn, write::buffer::BufferLookup},
-};
+use crate::{Shortcut, Txn, client::write::buffer::BufferLookup};
 
 /// The most bytes of keys and values that are kept for one snapshot: those of a short statement.
 const MAX_KEPT_BYTES: usize = 64 << 10;

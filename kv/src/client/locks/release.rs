@@ -11,10 +11,8 @@ use proto::{
 
 use super::{held_locks::DowngradeRequest, row_locks::MAX_KEYS_PER_REQUEST};
 use crate::{
-    client::{
-        Client, LockPlace, LockRelease, Txn,
-        write::buffer::{BufferLookup, NEWEST_GENERATION},
-    },
+    Client, LockPlace, LockRelease, Txn,
+    client::write::buffer::{BufferLookup, NEWEST_GENERATION},
     runtime::critical_path::PathMark,
 };
 

@@ -24,14 +24,8 @@ use proto::{
 };
 
 use crate::{
-    Error, Reply,
-    client::{
-        Client,
-        routing::{
-            backoff::Backoff,
-            route::{AttemptOutcome, Deadline, unexpected_key_error, unexpected_response_error},
-        },
-    },
+    Client, Error, Reply,
+    client::routing::{AttemptOutcome, Backoff, Deadline, unexpected_key_error, unexpected_response_error},
     error::KeyErrorClass,
     planted::Planted,
 };

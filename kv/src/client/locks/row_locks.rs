@@ -26,14 +26,8 @@ use super::{
     resolver::{LockResolveState, TxnOutcome},
 };
 use crate::{
-    Error,
-    client::{
-        Client, OwnChange, Txn,
-        routing::{
-            backoff::Backoff,
-            route::{AttemptOutcome, Deadline, unexpected_key_error, unexpected_response_error},
-        },
-    },
+    Client, Error, OwnChange, Txn,
+    client::routing::{AttemptOutcome, Backoff, Deadline, unexpected_key_error, unexpected_response_error},
     concurrency::row_locks::{LockScope, mode_needs_lock_lease},
     error::KeyErrorClass,
 };

@@ -15,11 +15,8 @@ use proto::{
 
 use super::row_locks::{LockedRow, MAX_KEYS_PER_REQUEST, RowLock};
 use crate::{
-    Error,
-    client::{
-        Txn,
-        routing::{backoff::Backoff, region_map::Route, route::AttemptOutcome},
-    },
+    Error, Txn,
+    client::routing::{AttemptOutcome, Backoff, Route},
     concurrency::row_locks::{LockScope, mode_needs_lock_lease},
 };
 

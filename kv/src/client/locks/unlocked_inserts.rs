@@ -11,7 +11,7 @@ use bytes::Bytes;
 use proto::Timestamp;
 
 use super::row_locks::LockedRow;
-use crate::{Error, client::Txn, planted::Planted};
+use crate::{Error, Txn, planted::Planted};
 
 impl Txn {
     /// Returns whether the caller may insert `key` without locking it, given that it cannot exist without the row

@@ -29,14 +29,9 @@ use raftstore::Target;
 
 use super::statement_cache::{ReadBarrier, RegionReadBarrier, SharedBarrierResponse, SnapshotRegionKey};
 use crate::{
-    Reply, Shortcut,
+    Client, Reply, Shortcut, Txn,
     client::{
-        Client, Txn,
-        routing::{
-            backoff::FIRST_ATTEMPT_TIMEOUT,
-            region_map::Route,
-            route::{AttemptOutcome, Deadline, ReadSource},
-        },
+        routing::{AttemptOutcome, Deadline, ReadSource, Route, backoff::FIRST_ATTEMPT_TIMEOUT},
         txn::state::MutableTxnState,
     },
     planted::Planted,

@@ -9,8 +9,8 @@ use proto::KeyRange;
 use raftstore::Target;
 
 use crate::{
-    CachedRead, Shortcut,
-    client::{SpanOptions, SpanPage, Txn, txn::state::MutableTxnState, write::buffer::BufferLookup},
+    CachedRead, Shortcut, SpanOptions, SpanPage, Txn,
+    client::{txn::state::MutableTxnState, write::buffer::BufferLookup},
 };
 
 impl Txn {

@@ -17,21 +17,15 @@ use proto::{StoreId, Timestamp, wire::kv_request::Body};
 
 use super::point::PointReadOptions;
 use crate::{
-    Error, Reply, Shortcut,
-    client::{
-        Client, Txn,
-        routing::{
-            region_map::Route,
-            route::{Deadline, ReadSource},
-        },
-    },
+    Client, Error, Reply, Shortcut, Txn,
+    client::routing::{Deadline, ReadSource, Route},
 };
 
 impl Client {
     /// Begins a read-only transaction at a timestamp that PD has issued earlier. It reads from the nearest replicas
     /// that have caught up to it.
     pub fn begin_near(&self, ts: Timestamp) -> Txn {
-        Txn::read_only_at(self.clone(), ts, ReadSource::Nearest)
+        Txn::new(self.clone(), ts, None, ReadSource::Nearest)
     }
 
     /// Returns a timestamp from PD that is at most `age` old by this node's clock. Usually needs no request.

@@ -4,11 +4,7 @@ use bytes::Bytes;
 use proto::Timestamp;
 
 use super::point::PointReadOptions;
-use crate::{
-    Error,
-    client::{Txn, write::buffer::BufferLookup},
-    concurrency::read_set::prefix_range,
-};
+use crate::{Error, Txn, client::write::buffer::BufferLookup, concurrency::read_set::prefix_range};
 
 impl Txn {
     /// Looks `key` up in the transaction's in-memory writes. Returns `Some(None)` for a delete, and `None` if there is

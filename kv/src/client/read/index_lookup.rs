@@ -25,11 +25,7 @@ use proto::{
 };
 
 use super::statement_cache::{IndexLayout, IndexLookup};
-use crate::{
-    Reply, Shortcut,
-    client::{Client, Txn},
-    protocol::MAX_ROW_REGIONS,
-};
+use crate::{Client, Reply, Shortcut, Txn, protocol::MAX_ROW_REGIONS};
 
 /// Maximum number of a table's regions among which a request looks for those of its store. The rows of further regions
 /// take a request of their own.

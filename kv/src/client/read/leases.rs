@@ -20,9 +20,7 @@ use proto::{
 use raftstore::{Instant, Target};
 
 use super::{lease_table::LeasedRegionAndTable, point::parse_get_reply, statement_cache::IndexLookup};
-use crate::{
-    Client, Error, Shortcut, client::routing::region_map::Route, error::KeyErrorClass, protocol::READ_LEASE_DURATION,
-};
+use crate::{Client, Error, Shortcut, client::routing::Route, error::KeyErrorClass, protocol::READ_LEASE_DURATION};
 
 impl Client {
     /// Reads the newest version of `key` under a lease, or else at the leader, which may answer with a key error.

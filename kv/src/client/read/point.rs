@@ -9,14 +9,11 @@ use proto::{
 
 use super::statement_cache::{IndexLookup, ReadBarrier};
 use crate::{
-    Error, Reply, Shortcut,
+    Client, Error, Reply, Shortcut, Txn,
     client::{
-        Client, Txn,
         locks::resolver::LockResolveState,
         routing::{
-            backoff::Backoff,
-            region_map::Route,
-            route::{AttemptOutcome, Deadline, ReadSource, unexpected_key_error, unexpected_response_error},
+            AttemptOutcome, Backoff, Deadline, ReadSource, Route, unexpected_key_error, unexpected_response_error,
         },
     },
     error::KeyErrorClass,

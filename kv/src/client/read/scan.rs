@@ -11,13 +11,12 @@ use proto::{
 
 use super::{point::PointReadOptions, spans::SpanOptions};
 use crate::{
-    Error, ScanChunk,
+    Client, Error, ScanChunk, Txn,
     client::{
-        Client, Txn,
         commit::spill::batches::VisibleSpilledWrites,
         fill_sources::fill::FillSize,
         locks::resolver::LockResolveState,
-        routing::route::{ReadSource, unexpected_key_error, unexpected_response_error},
+        routing::{ReadSource, unexpected_key_error, unexpected_response_error},
         speculation::run::speculation_failed_error,
         txn::{read_ts::LazyReadTs, state::SharedTxnState},
         write::buffer::BufferLookup,

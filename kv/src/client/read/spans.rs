@@ -18,17 +18,12 @@ use proto::{
 
 use super::point::PointReadOptions;
 use crate::{
-    Error, PackedRows,
+    Client, Error, PackedRows, Txn,
     client::{
-        Client, Txn,
         commit::spill::state::SpillState,
         fill_sources::fill::FillSize,
         locks::resolver::LockResolveState,
-        routing::{
-            backoff::Backoff,
-            region_map::Route,
-            route::{Deadline, unexpected_key_error, unexpected_response_error},
-        },
+        routing::{Backoff, Deadline, Route, unexpected_key_error, unexpected_response_error},
         txn::state::MutableTxnState,
         write::buffer::BufferLookup,
     },

@@ -8,5 +8,9 @@ pub mod region_map;
 pub(super) mod regions;
 mod retry;
 pub(super) mod round_trips;
-pub(super) mod route;
+mod route;
 pub(super) mod stores;
+
+pub(super) use backoff::{Backoff, LARGE_WRITE_KEYS, write_timeout};
+pub(super) use region_map::Route;
+pub(super) use route::{AttemptOutcome, Deadline, ReadSource, unexpected_key_error, unexpected_response_error};

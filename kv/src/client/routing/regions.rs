@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proto::{KeyRange, StoreId};
 
 use super::region_map::Route;
-use crate::{Error, client::Client};
+use crate::{Client, Error};
 
 /// The part of a requested key range that lies in one region, with that region and its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{backoff::Backoff, route::Deadline};
-use crate::{Error, client::Client};
+use crate::{Client, Error};
 
 /// The backoff and the deadline for retrying a whole transaction, for example after a conflict.
 pub(crate) struct TxnRetryState {

@@ -13,7 +13,7 @@ use super::{
     backoff::Backoff,
     region_map::{RetryDecision, Route},
 };
-use crate::{Error, Reply, RpcError, Shortcut, client::Client, error::KeyErrorClass};
+use crate::{Client, Error, Reply, RpcError, Shortcut, error::KeyErrorClass};
 
 /// The replicas that a transaction reads from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -45,10 +45,7 @@ use proto::{
 };
 
 use super::{tracked_reads::TrackedReads, validate::ValidationParams};
-use crate::{
-    Error,
-    client::{Client, routing::route::Deadline},
-};
+use crate::{Client, Error, client::routing::Deadline};
 
 impl Client {
     /// Validates the reads in `spans`. If they have changed, tries to serialize the transaction before the first

@@ -7,8 +7,7 @@ use futures::FutureExt;
 use proto::KeyRange;
 
 use crate::{
-    Error,
-    client::{Client, Txn},
+    Client, Error, Txn,
     concurrency::{conflicts::OpenTxnPhase, read_set::prefix_range},
 };
 

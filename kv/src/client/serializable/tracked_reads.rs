@@ -8,8 +8,7 @@ use parking_lot::Mutex;
 use proto::{KeyRange, Timestamp};
 
 use crate::{
-    Error,
-    client::Client,
+    Client, Error,
     concurrency::{
         conflicts::{OpenTxnPhase, ReadSet, commit_ts_upper_bound},
         read_set::{ReadSpans, prefix_range},

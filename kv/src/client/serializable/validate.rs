@@ -8,14 +8,10 @@ use proto::{
 };
 
 use crate::{
-    Error,
+    Client, Error,
     client::{
-        Client,
         locks::resolver::LockResolveState,
-        routing::{
-            backoff::Backoff,
-            route::{Deadline, unexpected_key_error, unexpected_response_error},
-        },
+        routing::{Backoff, Deadline, unexpected_key_error, unexpected_response_error},
     },
     error::KeyErrorClass,
 };

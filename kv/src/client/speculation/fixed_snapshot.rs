@@ -29,8 +29,8 @@ use proto::{KeyRange, Timestamp, wire::RowLockMode};
 
 use super::{log::SpeculationLog, run::Speculation};
 use crate::{
-    Error,
-    client::{Client, RowLock, Txn, serializable::tracked_reads::TrackedReads, txn::state::MutableTxnState},
+    Client, Error, RowLock, Txn,
+    client::{serializable::tracked_reads::TrackedReads, txn::state::MutableTxnState},
     planted::Planted,
 };
 

@@ -30,15 +30,8 @@ use super::{
     run::{NEWEST_TS, speculation_failed_error},
 };
 use crate::{
-    Error, Reply,
-    client::{
-        Client, Txn,
-        routing::{
-            backoff::FIRST_ATTEMPT_TIMEOUT,
-            region_map::Route,
-            route::{AttemptOutcome, Deadline},
-        },
-    },
+    Client, Error, Reply, Txn,
+    client::routing::{AttemptOutcome, Deadline, Route, backoff::FIRST_ATTEMPT_TIMEOUT},
     planted::Planted,
     storage::packed::{append_row, iter_packed_rows},
 };

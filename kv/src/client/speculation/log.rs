@@ -10,10 +10,7 @@ use proto::{
 };
 use raftstore::Instant;
 
-use crate::{
-    Error,
-    client::{PrefetchPlan, routing::region_map::Route},
-};
+use crate::{Error, PrefetchPlan, client::routing::Route};
 
 /// The most row locks, and the most keys or spans read, of a statement that still counts as short.
 pub(super) const MAX_SPECULATED_KEYS: usize = 512;

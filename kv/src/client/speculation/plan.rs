@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use proto::wire::{self, RowKeyRule, RowLockMode};
 
-use crate::client::IndexLayout;
+use crate::IndexLayout;
 
 /// What a statement is expected to read and lock, given the keys that it has read before. A wrong plan costs time, but
 /// changes no result.

@@ -41,14 +41,9 @@ use super::{
     run::{Speculation, speculation_failed_error},
 };
 use crate::{
-    Error, Shortcut,
+    Error, LockPlace, OnLocked, RowLock, Shortcut, Txn,
     client::{
-        LockPlace, OnLocked, RowLock, Txn,
-        routing::{
-            backoff::FIRST_ATTEMPT_TIMEOUT,
-            region_map::Route,
-            route::{AttemptOutcome, Deadline},
-        },
+        routing::{AttemptOutcome, Deadline, Route, backoff::FIRST_ATTEMPT_TIMEOUT},
         txn::state::MutableTxnState,
     },
     concurrency::read_set::prefix_range,

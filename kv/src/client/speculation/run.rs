@@ -10,10 +10,9 @@ use raftstore::Target;
 
 use super::log::{DeferredLock, MAX_SPECULATED_KEYS, SpeculationLog, SpeculativeRegionReads};
 use crate::{
-    Error, Reply, Shortcut,
+    Client, Error, LockedRow, Reply, RowLock, Savepoint, Shortcut, Txn,
     client::{
-        Client, LockedRow, RowLock, Savepoint, Txn,
-        routing::{region_map::Route, route::Deadline},
+        routing::{Deadline, Route},
         txn::state::MutableTxnState,
     },
     protocol::spans_read,

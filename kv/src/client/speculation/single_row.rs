@@ -17,11 +17,8 @@ use proto::{
 
 use super::log::SpeculativeRead;
 use crate::{
-    Shortcut,
-    client::{
-        Client, Txn,
-        routing::{region_map::Route, route::ReadSource},
-    },
+    Client, Shortcut, Txn,
+    client::routing::{ReadSource, Route},
 };
 
 impl Client {

@@ -15,9 +15,9 @@ use super::{
     run::Speculation,
 };
 use crate::{
+    LockPlace, OnLocked, RowLock,
     client::{
-        LockPlace, OnLocked, RowLock,
-        routing::{backoff::FIRST_ATTEMPT_TIMEOUT, region_map::Route, route::AttemptOutcome},
+        routing::{AttemptOutcome, Route, backoff::FIRST_ATTEMPT_TIMEOUT},
         txn::read_ts::LazyReadTs,
     },
     concurrency::row_locks::{LockScope, mode_needs_lock_lease},

@@ -10,12 +10,8 @@ use proto::Timestamp;
 
 use super::{read_ts::LazyReadTs, state::SharedTxnState};
 use crate::{
-    Error,
-    client::{
-        Client, Txn,
-        routing::{route::ReadSource, stores::UntimestampedReadCounts},
-        serializable,
-    },
+    Client, Error, Txn,
+    client::routing::{ReadSource, stores::UntimestampedReadCounts},
 };
 
 impl Client {
@@ -23,7 +19,7 @@ impl Client {
     pub async fn begin(&self) -> Result<Txn, Error> {
         // The counts come first: all reads that they include are then older than the start timestamp.
         let known_read_counts = self.untimestamped_read_counts_by_store();
-        Ok(Txn::new(self.clone(), self.timestamp().await?, known_read_counts))
+        Ok(Txn::new(self.clone(), self.timestamp().await?, Some(known_read_counts), ReadSource::Leader))
     }
 
     /// Begins a transaction without waiting for PD, by using a prefetched start timestamp (`Pd::spare_timestamp`).
@@ -31,7 +27,8 @@ impl Client {
     /// from PD, as with [`Txn::at_fresh_snapshot`].
     pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
         let start_ts = self.inner.pd.spare_timestamp()?;
-        Some(Txn::new(self.clone(), start_ts, self.untimestamped_read_counts_by_store()).at_fresh_snapshot())
+        let read_counts = self.untimestamped_read_counts_by_store();
+        Some(Txn::new(self.clone(), start_ts, Some(read_counts), ReadSource::Leader).at_fresh_snapshot())
     }
 
     /// Like [`Client::begin`], but does not wait for a remote PD if a prefetched timestamp can identify the
@@ -42,7 +39,8 @@ impl Client {
         let spare_ts = if pd.is_remote() { pd.spare_timestamp() } else { None };
         let Some(start_ts) = spare_ts else { return self.begin().await };
 
-        let mut txn = Txn::new(self.clone(), start_ts, self.untimestamped_read_counts_by_store());
+        let read_counts = self.untimestamped_read_counts_by_store();
+        let mut txn = Txn::new(self.clone(), start_ts, Some(read_counts), ReadSource::Leader);
         txn.snapshot = LazyReadTs::prefetch(self);
         txn.inner.state.lock().start_snapshot = Some(txn.snapshot.clone());
         Ok(txn)
@@ -57,7 +55,9 @@ impl Client {
             let txn = self.begin().await?;
             // The registration fails if the conflict tracker has already evicted concurrent writes. A newer start
             // timestamp avoids that.
-            if let Some(reads) = serializable::tracked_reads::TrackedReads::register_txn(self.clone(), txn.start_ts()) {
+            if let Some(reads) =
+                crate::client::serializable::tracked_reads::TrackedReads::register_txn(self.clone(), txn.start_ts())
+            {
                 txn.inner.state.lock().tracked_reads = Some(reads);
                 return Ok(txn);
             }
@@ -67,30 +67,24 @@ impl Client {
     /// Begins a transaction that imports the snapshot `ts` of another transaction. The snapshot is older than the start
     /// timestamp, so the caller must lock each row that it writes, to detect changes in between.
     pub async fn begin_with_snapshot(&self, ts: Timestamp) -> Result<Txn, Error> {
-        Ok(self.begin().await?.with_imported_snapshot(ts))
+        let mut txn = self.begin().await?;
+        if let Some(inner) = Arc::get_mut(&mut txn.inner) {
+            inner.first_snapshot_ts = ts.0.into();
+            inner._ts_guard = self.inner.active_timestamps.register(ts);
+        }
+        Ok(Txn { snapshot: LazyReadTs::at(ts), ..txn })
     }
 
     /// A read-only transaction at a timestamp that PD has issued before.
     pub fn begin_at(&self, ts: Timestamp) -> Txn {
-        Txn::read_only_at(self.clone(), ts, ReadSource::Leader)
+        Txn::new(self.clone(), ts, None, ReadSource::Leader)
     }
 }
 
 impl Txn {
-    /// Creates a read-write transaction. `read_counts` must be the result of a
-    /// `Client::untimestamped_read_counts_by_store` call made before `start_ts` was requested. The commit needs it to
-    /// be ordered after latest-version reads (`newest.rs`).
-    pub(crate) fn new(client: Client, start_ts: Timestamp, read_counts: Arc<UntimestampedReadCounts>) -> Self {
-        Self::with_start_ts(client, start_ts, Some(read_counts), ReadSource::Leader)
-    }
-
-    /// Creates a read-only transaction at a past timestamp.
-    pub(crate) fn read_only_at(client: Client, start_ts: Timestamp, read_source: ReadSource) -> Self {
-        Self::with_start_ts(client, start_ts, None, read_source)
-    }
-
-    /// Creates a transaction. It is read-only without `read_counts`, which only a commit needs.
-    fn with_start_ts(
+    /// Creates a transaction. It is read-only without `read_counts`, which a commit needs to be ordered after
+    /// latest-version reads (`newest.rs`). They must be from before `start_ts` was requested.
+    pub(crate) fn new(
         client: Client,
         start_ts: Timestamp,
         read_counts: Option<Arc<UntimestampedReadCounts>>,
@@ -128,14 +122,5 @@ impl Txn {
             read_barrier: None,
             index_lookup: None,
         }
-    }
-
-    /// Makes a newly created transaction read at the older timestamp `ts`, to import another transaction's snapshot.
-    pub(crate) fn with_imported_snapshot(mut self, ts: Timestamp) -> Self {
-        if let Some(inner) = Arc::get_mut(&mut self.inner) {
-            inner.first_snapshot_ts = ts.0.into();
-            inner._ts_guard = inner.client.inner.active_timestamps.register(ts);
-        }
-        Txn { snapshot: LazyReadTs::at(ts), ..self }
     }
 }

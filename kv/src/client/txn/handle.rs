@@ -15,8 +15,8 @@ use super::{
     substitute::SubstituteSnapshot,
 };
 use crate::{
-    Error,
-    client::{Client, ReadBarrier, RoundTrips, read::statement_cache::IndexLookup, write::undo_marks::UndoMark},
+    Client, Error, ReadBarrier, RoundTrips,
+    client::{read::statement_cache::IndexLookup, write::undo_marks::UndoMark},
 };
 
 /// A transaction. Shared by the parts of a query: cheap to clone, and all methods take `&self`.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proto::Timestamp;
 use tokio::sync::OnceCell;
 
-use crate::{Error, client::Client, runtime::critical_path::PathMark};
+use crate::{Client, Error, runtime::critical_path::PathMark};
 
 /// A read timestamp. Clones share it.
 #[derive(Clone, Debug)]

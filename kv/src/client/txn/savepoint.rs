@@ -1,9 +1,6 @@
 //! Savepoints: a transaction undoes its writes and releases its row locks since a point.
 
-use crate::{
-    Error,
-    client::{Txn, write::buffer},
-};
+use crate::{Error, Txn, client::write::buffer};
 
 /// A point that a transaction can roll back to ([`Txn::roll_back_to`]). While it is held, overwritten values are
 /// retained.

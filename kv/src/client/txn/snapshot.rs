@@ -5,10 +5,7 @@ use std::sync::{Arc, atomic::Ordering};
 use proto::{KeyRange, Timestamp};
 
 use super::{read_ts::LazyReadTs, substitute::SubstituteSnapshot};
-use crate::{
-    Error,
-    client::{Txn, speculation::run::NEWEST_TS},
-};
+use crate::{Error, Txn, client::speculation::run::NEWEST_TS};
 
 impl Txn {
     /// The timestamp of this handle's snapshot.
@@ -90,7 +87,7 @@ impl Txn {
     /// [`Txn::first_snapshot`] returns that timestamp too.
     #[must_use]
     pub fn with_substitute(&self, substitute: &Arc<SubstituteSnapshot>) -> Txn {
-        self.inner.has_renewed_snapshot.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
         Txn {
             snapshot: LazyReadTs::at(substitute.substitute_read_ts),
             substitute_snapshot: Some(Arc::clone(substitute)),

@@ -17,12 +17,11 @@ use raftstore::Instant;
 
 use super::{active_timestamps::TimestampGuard, read_ts::LazyReadTs};
 use crate::{
-    Error,
+    Client, Error, WriteQuota,
     client::{
-        Client, WriteQuota,
         commit::{gate::CommitGate, spill::state::SpillState},
         locks::{held_locks::HeldRowLocks, holders::LockHolder},
-        routing::{route::ReadSource, stores::UntimestampedReadCounts},
+        routing::{ReadSource, stores::UntimestampedReadCounts},
         serializable::tracked_reads::TrackedReads,
         speculation::log::{SpeculationLog, SpeculativeRead},
         write::{

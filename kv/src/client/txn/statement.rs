@@ -1,9 +1,9 @@
 //! Tracks which of a transaction's own writes each of its statements sees, and which statement has made each write.
 //! This corresponds to PostgreSQL's command ids.
 
-use crate::client::{
+use crate::{
     Txn,
-    write::{buffer::NEWEST_GENERATION, undo_marks::UndoMark},
+    client::write::{buffer::NEWEST_GENERATION, undo_marks::UndoMark},
 };
 
 /// Whether a transaction has changed a row since one of its statements began.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use proto::Timestamp;
 
 use super::active_timestamps::TimestampGuard;
-use crate::client::Client;
+use crate::Client;
 
 /// A timestamp that a transaction uses instead of its own snapshot when it reads bulk-loaded keys. Garbage collection
 /// keeps the versions visible at this timestamp until the value is dropped.

@@ -9,10 +9,7 @@ use super::{
     buffer::{BufferLookup, NEWEST_GENERATION},
     reinsert::{KEY_OVERHEAD_BYTES, MAX_REINSERTED_BYTES},
 };
-use crate::{
-    Error,
-    client::{LockedRow, Txn},
-};
+use crate::{Error, LockedRow, Txn};
 
 /// A key that a concurrent transaction has deleted, and that this transaction has inserted again.
 #[derive(Clone, Debug, PartialEq, Eq)]

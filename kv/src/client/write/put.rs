@@ -9,11 +9,7 @@ use super::{
     buffer::{Buffer, NEWEST_GENERATION},
     quota::WriteQuota,
 };
-use crate::{
-    Error,
-    client::{Txn, commit::spill::state::SpillState},
-    storage::mvcc::history::Entry,
-};
+use crate::{Error, Txn, client::commit::spill::state::SpillState, storage::mvcc::history::Entry};
 
 impl Txn {
     /// Sets a key's value. The write is buffered until the commit.

@@ -17,11 +17,11 @@ use proto::{KeyRange, Region, Timestamp};
 use raftstore::{RegionSnapshot, Target};
 
 use crate::{
-    CachedPage, CachedRead, PackedRows,
+    CachedPage, CachedRead, CachedReadCounts, PackedRows, Service,
     caches::row_cache::{SHORT_SCAN_ROWS, ScanStop},
     concurrency::memory_locks::{ConcurrencyManager, InFlight},
     planted::Planted,
-    service::{CachedReadCounts, Service, request::RequestContext},
+    service::request::RequestContext,
     storage::{mvcc::Reader, packed},
 };
 

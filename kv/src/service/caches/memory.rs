@@ -4,13 +4,13 @@ use bytes::Bytes;
 use proto::KeyRange;
 
 use crate::{
+    ReadLeaseLimits, Service,
     caches::{
         blocks::{BlockCache, BlockLimits},
         graphs::VectorGraphCache,
         row_cache::{RowCache, RowCacheLimits},
     },
     feed::{FeedLimits, index::FeedIndex},
-    service::{ReadLeaseLimits, Service},
 };
 
 /// The limits of a store's read caches.

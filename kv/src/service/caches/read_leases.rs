@@ -26,11 +26,12 @@ use raftstore::{RegionSnapshot, Target};
 
 use super::lease_registry::{ReadLeaseGrant, WriteFreePeriod};
 use crate::{
+    Service,
     caches::row_cache::LARGEST_VALUE_BYTES,
     concurrency::row_locks::{LOCK_LEASE_WITH_DRIFT, MAX_DRIFT_PERCENT},
     planted::Planted,
     protocol::READ_LEASE_DURATION,
-    service::{Service, request::RequestContext, state::SharedServiceState},
+    service::{request::RequestContext, state::SharedServiceState},
     storage::mvcc::Reader,
 };
 

@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 
 use super::lease_registry::ReadLeaseRegistry;
 use crate::{
-    Shortcut, Shortcuts, VectorGraph,
+    CachedReadCounts, Shortcut, Shortcuts, VectorGraph,
     caches::{
         blocks::BlockCache,
         graphs::{RecentVersions, VectorGraphCache},
@@ -27,7 +27,7 @@ use crate::{
     },
     feed::index::FeedIndex,
     planted::{Planted, PlantedSlot},
-    service::{CachedReadCounts, speculation::recent_writes::RecentWrites},
+    service::speculation::recent_writes::RecentWrites,
 };
 
 /// The number of write operations that are checked against the caches together. Large batches are mostly sorted, so a

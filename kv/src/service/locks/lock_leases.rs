@@ -27,9 +27,10 @@ use raftstore::{Instant, RegionSnapshot};
 
 use super::inherited::LeaseHandover;
 use crate::{
+    Service,
     concurrency::row_locks::{LOCK_LEASE_WITH_DRIFT, LockScope},
     planted::Planted,
-    service::{Service, request::RequestContext, state::SharedServiceState},
+    service::{request::RequestContext, state::SharedServiceState},
 };
 
 impl Service {

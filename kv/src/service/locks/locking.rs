@@ -42,11 +42,11 @@ use raftstore::RegionSnapshot;
 
 use super::lock_table::{LockAttempt, WakeReason};
 use crate::{
-    Reply,
+    Reply, Service,
     concurrency::row_locks::{LockRequest, LockScope, MAX_ROWS, WaitEdge, Waiter, mode_needs_lock_lease},
     planted::Planted,
     service::{
-        LockWaitCounts, Service,
+        LockWaitCounts,
         read::get::MAX_PAGE_BYTES,
         request::{RequestContext, check_keys_in_region, reply_with_body},
     },

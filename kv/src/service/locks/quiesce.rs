@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 use proto::{Region, RegionId};
 
 use super::lock_table::RowLockTable;
-use crate::service::Service;
+use crate::Service;
 
 /// The initial polling interval while a leader transfer waits for a region's row locks to be released. Lock requests
 /// that are refused during this time also pause this long.

@@ -30,12 +30,9 @@ use raftstore::RegionSnapshot;
 
 use super::get::{bypassed_locks, get_reply_from_error, scan_error_reply};
 use crate::{
-    Reply,
+    FollowerReads, Reply, Service,
     planted::Planted,
-    service::{
-        FollowerReads, Service,
-        request::{RequestContext, check_keys_in_region, reply_with_body},
-    },
+    service::request::{RequestContext, check_keys_in_region, reply_with_body},
     storage::mvcc::BypassedLocks,
 };
 

@@ -27,11 +27,10 @@ use proto::{
 use raftstore::{RegionSnapshot, Role, Target};
 
 use crate::{
-    Reply,
+    Reply, Service,
     planted::Planted,
     protocol::MAX_BARRIER_REGIONS,
     service::{
-        Service,
         request::{RequestContext, reply_with_body},
         state::SharedServiceState,
     },

@@ -15,12 +15,11 @@ use raftstore::{Instant, Target};
 
 use super::table::{Sequence, SequenceEntry};
 use crate::{
-    Reply, Supervise,
+    Reply, Service, Supervise,
     planted::Planted,
     runtime::critical_path::{self, PathMark},
     sequence::{SequenceWrite, Value},
     service::{
-        Service,
         dispatch::DEFAULT_REQUEST_TIMEOUT,
         request::{BUSY_BACKOFF_MS, RequestContext, check_keys_in_region, reply_with_body},
         state::SharedServiceState,

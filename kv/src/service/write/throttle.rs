@@ -6,7 +6,10 @@ use proto::{Timestamp, wire::RegionError};
 use raftstore::debt::{FLOW_CONTROL_BACKOFF_MS, flow_control_error};
 
 use super::flow_control::{LARGE_WRITE_BYTES, ThrottledWorkKind};
-use crate::service::{Service, request::RequestContext, state::SharedServiceState};
+use crate::{
+    Service,
+    service::{request::RequestContext, state::SharedServiceState},
+};
 
 /// The shortest delay that timers support. Shorter delays add up until they are applied to a later write.
 const MIN_DELAY: Duration = Duration::from_millis(1);

@@ -19,9 +19,8 @@ use proto::{
 
 use super::state::{SpillBatch, SpillState, SpilledLocksGuard};
 use crate::{
-    Error,
+    CommitOptions, Error, Txn,
     client::{
-        CommitOptions, Txn,
         commit::{driver::MAX_REQUEST_BYTES, txn_end::Writes},
         locks::held_locks::LockToVerify,
         serializable::tracked_reads::TrackedReads,

@@ -37,7 +37,7 @@ use crate::{
     client::{
         commit::{gate::CommitGate, params::SerializableReads},
         locks::{held_locks::LockToVerify, resolver::TxnOutcome},
-        routing::route::{Deadline, unexpected_key_error, unexpected_response_error},
+        routing::{Deadline, unexpected_key_error, unexpected_response_error},
         serializable::validate::ValidationParams,
         write::buffer::NEWEST_GENERATION,
     },

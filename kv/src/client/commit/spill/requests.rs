@@ -21,15 +21,13 @@ use proto::{
 
 use super::state::{SpillBatch, SpilledLocksGuard};
 use crate::{
-    Error, Reply,
+    Client, Error, Reply,
     client::{
-        Client,
         commit::driver::{MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS},
         locks::resolver::{LockResolveState, TxnOutcome},
         routing::{
-            backoff::{Backoff, LARGE_WRITE_KEYS, write_timeout},
-            region_map::Route,
-            route::{AttemptOutcome, Deadline, ReadSource, unexpected_key_error, unexpected_response_error},
+            AttemptOutcome, Backoff, Deadline, LARGE_WRITE_KEYS, ReadSource, Route, unexpected_key_error,
+            unexpected_response_error, write_timeout,
         },
     },
     error::KeyErrorClass,

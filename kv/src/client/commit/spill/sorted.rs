@@ -21,7 +21,7 @@ use crate::{
     client::{
         commit::driver::{MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES},
         locks::resolver::{LOCKS_PER_RESOLVE_BATCH, TxnOutcome},
-        routing::{backoff::Backoff, route::unexpected_key_error},
+        routing::{Backoff, unexpected_key_error},
     },
     error::KeyErrorClass,
 };

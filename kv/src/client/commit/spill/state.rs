@@ -14,9 +14,8 @@ use parking_lot::Mutex;
 use proto::{KeyRange, Timestamp, wire::Mutation};
 
 use crate::{
-    Error, SortedRun,
+    Client, Error, SortedRun,
     client::{
-        Client,
         locks::held_locks::LockToVerify,
         write::buffer::{Buffer, BufferLookup},
     },
