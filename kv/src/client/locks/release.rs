@@ -87,7 +87,7 @@ impl Txn {
 /// Row locks that were taken out of their transaction, and may outlive it. Dropping this value releases them.
 pub struct DetachedRows {
     lock_release_client: Client,
-    pub(crate) start_ts: Timestamp,
+    start_ts: Timestamp,
     locked_keys_by_store: BTreeMap<StoreId, Vec<Bytes>>,
 }
 

@@ -33,10 +33,10 @@ const SLOW_PREWRITE_THRESHOLD: Duration = Duration::from_millis(20);
 /// Adds a write to the store's `RecentWrites` when it is dropped. That must happen after the outcome of the proposal
 /// is known, and before its in-memory locks and latches are released.
 pub(crate) struct RecordWriteOnDrop {
-    pub(super) store: Arc<dyn RegionStore>,
-    pub(super) caches: Arc<Caches>,
-    pub(super) addressed_region: Target,
-    pub(super) keys: Option<WriteKeys>,
+    store: Arc<dyn RegionStore>,
+    caches: Arc<Caches>,
+    addressed_region: Target,
+    keys: Option<WriteKeys>,
 }
 
 impl Drop for RecordWriteOnDrop {
@@ -57,7 +57,7 @@ impl Drop for RecordWriteOnDrop {
 struct RegionReadSet<'a> {
     context: RequestContext<'a>,
     replica_state_at_read: FollowerProgress,
-    pub(super) spans: Vec<KeyRange>,
+    spans: Vec<KeyRange>,
 }
 
 impl<'a> RequestContext<'a> {
