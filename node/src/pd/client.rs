@@ -1,7 +1,8 @@
-//! The PD client: finds PD's node, and retries requests until a deadline.
-//!
-//! PD is the leader of region 1. If this node is PD, a request is served locally. Otherwise it goes to the last known
-//! leader, and failing that, to each peer of region 1 in turn.
+//! The PD client: the calls with which a node and its KV client ask PD.
+
+mod admin;
+mod search;
+mod timestamps;
 
 use std::{
     sync::{
@@ -13,63 +14,45 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::{BoxFuture, Either, select};
 use kv::{Clock, PdError, Spawn, Supervise, critical_path::PathMark, deadlock::Deadlock, row_locks::WaitEdge};
 use parking_lot::{Mutex, RwLock};
 use proto::{
-    ClusterId, KeyRange, PROTOCOL_VERSION, Region, StoreId, Timestamp,
+    ClusterId, KeyRange, Region, StoreId, Timestamp,
     clock_history::ClockHistory,
     wire::{
-        self, AllocIdsRequest, CancelOperatorRequest, CancelOperatorResponse, CatalogLeaseRequest,
-        CatalogPublishRequest, ClusterStatusRequest, ClusterStatusResponse, FindRegionRequest, FindRegionResponse,
-        GatewayAliveRequest, GetRegionRequest, GetStoresRequest, HeartbeatRequest, HeartbeatResponse,
-        LiveGatewaysRequest, OperatorsRequest, OperatorsResponse, PdRequest, PdResponse, PlanRequest, PlanResponse,
-        RegionStatus, RegisterStoreRequest, RegisterStoreResponse, ReportWaitsRequest, RequestHeader, SafePointGrant,
-        SafePointRequest, ScanRegionsRequest, SchedulersRequest, SchedulersResponse, SplitRegionRequest,
-        StoreChangeRequest, StoreChangeResponse, StoreStatus, TimestampRequest, pd_request::Body,
+        self, AllocIdsRequest, CatalogLeaseRequest, CatalogPublishRequest, GatewayAliveRequest, GetRegionRequest,
+        GetStoresRequest, HeartbeatRequest, HeartbeatResponse, LiveGatewaysRequest, OperatorsRequest, PlanRequest,
+        RegionStatus, RegisterStoreRequest, RegisterStoreResponse, ReportWaitsRequest, SafePointGrant,
+        SafePointRequest, ScanRegionsRequest, SplitRegionRequest, StoreStatus, pd_request::Body,
         pd_response::Body as Out, plan_request::Kind,
     },
 };
 use raftstore::Instant;
 use tokio::sync::{Notify, oneshot};
 
+use self::{
+    search::{LeaderSearch, PdEndpoint},
+    timestamps::{
+        MAX_TIMESTAMP_REQUESTS, SPARE_IDLE_TIME, TIMESTAMP_REQUEST_GAP, TimestampQueue, renew_spare_timestamps,
+    },
+};
 use super::{
     ClusterClock,
     role::{MAX_WAIT_MS, PdRole},
 };
-use crate::{AddressBook, CallError, NodeRpc, NodeVersion};
+use crate::{AddressBook, NodeRpc, NodeVersion};
 
 /// How long a call keeps searching for PD: the time of several elections.
 const DEADLINE: Duration = Duration::from_secs(10);
 /// How long the client waits for one store's response before it tries another store. For a long poll, the requested
 /// wait is added to this.
 const ATTEMPT: Duration = Duration::from_secs(2);
-/// Pause after the first failed attempt, doubled up to [`MAX_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// The longest pause between attempts. Short compared with an election, so that a new PD is found soon.
-const MAX_PAUSE: Duration = Duration::from_millis(160);
 /// The deadline for reporting row lock waits or loads to PD. It is short, because a report is soon out of date.
 const REPORT_DEADLINE: Duration = Duration::from_millis(500);
 /// How long one request asks PD to wait for the gateways to acknowledge a catalog version.
 const PUBLISH_WAIT_MS: u64 = 5_000;
 /// The deadline for publishing a catalog version to all gateways. Any lease expires long before it.
 const PUBLISH_DEADLINE: Duration = Duration::from_secs(60);
-
-/// The number of extra timestamps that are prefetched with each timestamp request to a remote PD.
-const SPARE_TIMESTAMPS: u32 = 32;
-/// How long a prefetched timestamp may be used after it was requested: `SPARE_ROUND_TRIPS` times the duration of that
-/// request, within these bounds. They are far shorter than the time for which GC retains old versions.
-const SPARE_LIFETIME: std::ops::Range<Duration> = Duration::from_millis(50)..Duration::from_millis(800);
-const SPARE_ROUND_TRIPS: u32 = 10;
-/// Prefetched timestamps that last at least this long come from a distant PD. They are renewed before they expire,
-/// until none has been wanted for `SPARE_IDLE_TIME`.
-const MIN_RENEWED_LIFETIME: Duration = Duration::from_millis(200);
-const SPARE_IDLE_TIME: Duration = Duration::from_secs(30);
-/// A caller starts another request for timestamps if the last one has been in flight for this long. Otherwise a
-/// distant PD would cost it up to two round trips.
-const TIMESTAMP_REQUEST_GAP: Duration = Duration::from_millis(4);
-/// Maximum number of concurrent requests for timestamps.
-const MAX_TIMESTAMP_REQUESTS: usize = 16;
 
 /// The network, clock and task spawner of a [`PdClient`].
 #[derive(Clone)]
@@ -109,46 +92,6 @@ struct Inner {
     /// that wait for PD.
     leader_changed: Notify,
     settings: super::settings::KnownSettings,
-}
-
-/// The state of the search for PD.
-#[derive(Default)]
-struct LeaderSearch {
-    /// The stores that may run PD: those with a peer of region 1.
-    candidates: Vec<StoreId>,
-    /// The membership version of region 1 from which `candidates` were taken.
-    conf_ver: u64,
-    /// The store that answered last, or that a leader hint has named.
-    leader: Option<StoreId>,
-    /// The leader of region 1 according to this node's replica, and when the replica learned of it.
-    elected_leader: Option<(StoreId, Instant)>,
-    /// The round-robin position in `candidates`.
-    next_candidate: usize,
-    /// When PD last answered.
-    last_answer: Option<Instant>,
-}
-
-/// Where to send one attempt of a PD request: to this node itself, or to another node.
-enum PdEndpoint {
-    /// This node's own PD role.
-    Here(StoreId, Arc<PdRole>),
-    /// PD is on another node: that node's store id and gRPC address.
-    There(StoreId, String),
-}
-
-/// The callers that wait for a timestamp. The next request serves all of them.
-#[derive(Default)]
-struct TimestampQueue {
-    waiting: Vec<oneshot::Sender<Result<Timestamp, PdError>>>,
-    /// The number of tasks that fetch timestamps, and when one last sent a request.
-    in_flight: usize,
-    last_request: Instant,
-    /// The prefetched timestamps that remain from PD's last response, and the time at which they expire.
-    prefetched: (std::ops::Range<u64>, Instant),
-    /// When to renew the prefetched timestamps; `None` if PD is near.
-    next_renewal: Option<Instant>,
-    /// When the task that renews them ends; `None` if there is no such task.
-    renewals_end: Option<Instant>,
 }
 
 impl PdClient {
@@ -196,15 +139,6 @@ impl PdClient {
         self.inner.restart_fenced.store(true, Ordering::Relaxed);
     }
 
-    /// Updates the known peers of region 1. Returns whether they or their roles have changed.
-    pub fn set_pd_region(&self, region: &Region) -> bool {
-        let peers: Vec<_> = region.peers.iter().map(|p| p.store).collect();
-        let mut target = self.inner.leader_search.lock();
-        let old = std::mem::replace(&mut target.candidates, peers);
-        std::mem::replace(&mut target.conf_ver, region.epoch.conf_ver) != region.epoch.conf_ver
-            || old != target.candidates
-    }
-
     /// Returns the cluster's time as this node knows it.
     pub fn time(&self) -> &Arc<ClusterClock> {
         &self.inner.drivers.time
@@ -213,191 +147,6 @@ impl PdClient {
     /// Returns the cluster's settings as this node knows them.
     pub fn settings(&self) -> &super::settings::KnownSettings {
         &self.inner.settings
-    }
-
-    /// Returns the stores on which this client looks for PD.
-    pub fn candidates(&self) -> Vec<StoreId> {
-        self.inner.leader_search.lock().candidates.clone()
-    }
-
-    /// Also looks for PD on these stores, until PD names the peers of region 1 again.
-    pub(crate) fn add_candidates(&self, stores: impl Iterator<Item = StoreId>) {
-        let candidates = &mut self.inner.leader_search.lock().candidates;
-        for store in stores {
-            if !candidates.contains(&store) {
-                candidates.push(store);
-            }
-        }
-    }
-
-    /// Returns the store to try next as PD: the last known one, else a leader of region 1 that was just elected, else
-    /// the next peer of region 1.
-    fn pick(&self) -> Option<StoreId> {
-        let mut search = self.inner.leader_search.lock();
-        if search.leader.is_some() {
-            return search.leader;
-        }
-
-        // A new leader refuses requests until it has loaded PD's state. Keep asking it, because the next peer may be
-        // the hung process that it has replaced.
-        if let Some((store, elected_at)) = search.elected_leader
-            && self.inner.drivers.clock.now().since(elected_at) < ATTEMPT
-        {
-            return Some(store);
-        }
-
-        search.next_candidate = search.next_candidate.wrapping_add(1);
-        let count = search.candidates.len().max(1);
-        search.candidates.get(search.next_candidate % count).copied()
-    }
-
-    /// Records that `asked_store` is not PD, and that `hint` may be.
-    fn record_redirect(&self, asked_store: StoreId, hint: Option<StoreId>) {
-        // Ignore a hint that points back to `asked_store`, which has just said that it is not PD. Try the other stores
-        // instead.
-        self.inner.leader_search.lock().leader = hint.filter(|h| *h != asked_store);
-    }
-
-    fn record_response(&self, store: StoreId) {
-        let mut target = self.inner.leader_search.lock();
-        target.leader = Some(store);
-        target.last_answer = Some(self.inner.drivers.clock.now());
-    }
-
-    /// Returns whether PD has answered a request or heartbeat of this node within the last `period`.
-    pub fn has_answered_within(&self, period: Duration) -> bool {
-        let last_answer = self.inner.leader_search.lock().last_answer;
-        last_answer.is_some_and(|time| self.inner.drivers.clock.now().since(time) < period)
-    }
-
-    /// Sends a request to the store that is believed to be PD, without retrying.
-    async fn call_once(&self, request: PdRequest, limit: Duration) -> Result<PdResponse, String> {
-        let (store, response) = match self.endpoint()? {
-            PdEndpoint::Here(store, role) => {
-                (store, self.with_timeout(limit, role.call(request)).await.ok_or("no answer of this node as PD")?)
-            }
-            PdEndpoint::There(store, address) => {
-                let mark = PathMark::now();
-                let response = self.call_remote(store, limit, self.inner.drivers.rpc.pd(&address, request)).await?;
-                mark.record(1);
-                (store, response)
-            }
-        };
-
-        match &response.error {
-            None => self.record_response(store),
-            Some(error) => {
-                self.record_redirect(store, error.leader_hint().map(|p| p.store));
-                return Err(format!("{store}: {error}"));
-            }
-        }
-        Ok(response)
-    }
-
-    fn endpoint(&self) -> Result<PdEndpoint, String> {
-        let local = self.inner.local.read().clone();
-        if let Some((store, role)) = &local
-            && role.is_running()
-        {
-            return Ok(PdEndpoint::Here(*store, role.clone()));
-        }
-
-        let store = self.pick().ok_or("region 1 has no known peers")?;
-        match local {
-            // Ask this node even though it is not PD, because its refusal may name the current leader of region 1.
-            Some((local_store, role)) if local_store == store => Ok(PdEndpoint::Here(local_store, role)),
-            _ => match self.inner.drivers.book.address(store) {
-                Some(address) => Ok(PdEndpoint::There(store, address)),
-                None => {
-                    self.record_redirect(store, None);
-                    Err(format!("the address of {store} is not known"))
-                }
-            },
-        }
-    }
-
-    /// Awaits a call to the presumed PD on another node. Gives up as soon as the local replica of region 1 sees a
-    /// different leader, because the callee may be a hung process whose connections are still open.
-    async fn call_remote<T>(
-        &self,
-        store: StoreId,
-        limit: Duration,
-        call: impl Future<Output = Result<T, CallError>>,
-    ) -> Result<T, String> {
-        let (reason, new_leader) = match select(
-            std::pin::pin!(self.with_timeout(limit, call)),
-            std::pin::pin!(self.wait_for_leader_change(store)),
-        )
-        .await
-        {
-            Either::Left((Some(Ok(answer)), _)) => return Ok(answer),
-            Either::Left((Some(Err(error)), _)) => (format!("{store}: {error}"), None),
-            Either::Left((None, _)) => (format!("{store}: no answer in time"), None),
-            Either::Right((new, _)) => (format!("region 1 is led by {new} now"), Some(new)),
-        };
-        self.record_redirect(store, new_leader);
-        Err(reason)
-    }
-
-    /// Completes when this node's replica of region 1 (if it has one) learns that another store than `asked_store`
-    /// leads.
-    async fn wait_for_leader_change(&self, asked_store: StoreId) -> StoreId {
-        let Some(role) = self.inner.local.read().as_ref().map(|(_, role)| role.clone()) else {
-            return std::future::pending().await;
-        };
-
-        loop {
-            self.inner.leader_changed.notified().await;
-            let leader = role.leadership().borrow().leader;
-            if let Some(new) = leader.map(|l| l.store).filter(|l| *l != asked_store) {
-                return new;
-            }
-        }
-    }
-
-    async fn with_timeout<T>(&self, limit: Duration, call: impl Future<Output = T>) -> Option<T> {
-        match select(std::pin::pin!(call), self.inner.drivers.clock.sleep(limit)).await {
-            Either::Left((answer, _)) => Some(answer),
-            Either::Right(_) => None,
-        }
-    }
-
-    /// Retries a request until PD answers or the deadline passes. All PD requests are safe to repeat.
-    fn call(&self, body: Body, deadline: Instant) -> BoxFuture<'_, Result<Out, PdError>> {
-        Box::pin(async move {
-            let clock = &self.inner.drivers.clock;
-            let poll_time = match &body {
-                Body::CatalogLease(r) => Duration::from_millis(r.wait_ms.min(MAX_WAIT_MS)),
-                Body::CatalogPublish(r) => Duration::from_millis(r.wait_ms.min(MAX_WAIT_MS)),
-                _ => Duration::ZERO,
-            };
-
-            let mut backoff = kv::Backoff::new(FIRST_PAUSE, MAX_PAUSE);
-            loop {
-                let limit = (ATTEMPT + poll_time).min(deadline.since(clock.now()));
-                let header = RequestHeader {
-                    cluster_id: self.inner.cluster.0,
-                    protocol_version: PROTOCOL_VERSION,
-                    deadline_ms: limit.as_millis() as u64,
-                    caller_store: self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0),
-                    ..RequestHeader::default()
-                };
-
-                let request = PdRequest { header: Some(header), body: Some(body.clone()) };
-                let reason = match self.call_once(request, limit).await {
-                    Ok(PdResponse { refusal, .. }) if !refusal.is_empty() => return Err(PdError::Refused(refusal)),
-                    Ok(PdResponse { body: Some(out), .. }) => return Ok(out),
-                    Ok(_) => "PD's answer has no body this version knows".into(),
-                    Err(reason) => reason,
-                };
-
-                let pause = backoff.next_pause();
-                if deadline.since(clock.now()) <= pause {
-                    return Err(PdError::Unavailable(reason));
-                }
-                clock.sleep(pause).await;
-            }
-        })
     }
 
     fn deadline(&self) -> Instant {
@@ -425,181 +174,12 @@ impl PdClient {
         Ok(response)
     }
 
-    /// Returns the cluster's status as PD knows it.
-    pub async fn cluster_status(&self) -> Result<ClusterStatusResponse, PdError> {
-        match self.call(Body::ClusterStatus(ClusterStatusRequest {}), self.deadline()).await? {
-            Out::ClusterStatus(status) => Ok(status),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Begins to finalize a rolling upgrade. Refused while a store is silent or runs the earlier release.
-    pub async fn finalize_upgrade(&self) -> Result<wire::ClusterVersion, PdError> {
-        match self.call(Body::FinalizeUpgrade(wire::FinalizeUpgradeRequest {}), self.deadline()).await? {
-            Out::FinalizeUpgrade(version) => Ok(version),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Confirms the present cluster time, so that data may expire by it after a jump of the clocks.
-    pub async fn confirm_time(&self) -> Result<wire::ConfirmTimeResponse, PdError> {
-        match self.call(Body::ConfirmTime(wire::ConfirmTimeRequest {}), self.deadline()).await? {
-            Out::ConfirmTime(confirmation) => Ok(confirmation),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Tells the next PD where this node's has stopped. Gives up when that would no longer shorten its wait.
-    pub async fn hand_over_timestamps(self, handover: wire::TimestampHandover) {
-        let deadline = self.inner.drivers.clock.now() + Duration::from_millis(pd::tso::WINDOW_MS);
-        if let Err(error) = self.call(Body::TimestampHandover(handover), deadline).await {
-            tracing::debug!(%error, "the next PD has not taken the handover");
-        }
-    }
-
-    /// Asks PD for a region change, such as a split or a move. Returns the operators (multi-step changes) that PD has
-    /// started for it; none if nothing needs to change.
-    pub async fn plan(&self, request: PlanRequest) -> Result<PlanResponse, PdError> {
-        match self.call(Body::Plan(request), self.deadline()).await? {
-            Out::Plan(planned) => Ok(planned),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Returns PD's running and recently finished operators. An operator is a multi-step change to a region.
-    pub async fn operators(&self, request: OperatorsRequest) -> Result<OperatorsResponse, PdError> {
-        match self.call(Body::Operators(request), self.deadline()).await? {
-            Out::Operators(found) => Ok(found),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Cancels an operator: a change to a region that PD is executing.
-    pub async fn cancel_operator(&self, id: u64) -> Result<CancelOperatorResponse, PdError> {
-        match self.call(Body::CancelOperator(CancelOperatorRequest { id }), self.deadline()).await? {
-            Out::CancelOperator(ended) => Ok(ended),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Starts, reads or ends the long operations of administrators. A refusal is a part of the response.
-    pub async fn operations(
-        &self,
-        action: wire::operations_request::Action,
-    ) -> Result<wire::OperationsResponse, PdError> {
-        let request = Box::new(wire::OperationsRequest { action: Some(action) });
-        match self.call(Body::Operations(request), self.deadline()).await? {
-            Out::Operations(response) => Ok(response),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Drains a store, cancels its draining, or removes it.
-    pub async fn change_store(&self, request: StoreChangeRequest) -> Result<StoreChangeResponse, PdError> {
-        match self.call(Body::StoreChange(request), self.deadline()).await? {
-            Out::StoreChange(changed) => Ok(changed),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Enables or disables the named scheduler, and returns the list of PD's schedulers.
-    pub async fn schedulers(&self, request: SchedulersRequest) -> Result<SchedulersResponse, PdError> {
-        match self.call(Body::Schedulers(request), self.deadline()).await? {
-            Out::Schedulers(list) => Ok(list),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Returns PD's view of one region, with any operator (multi-step change) that is running on it.
-    pub async fn find_region(&self, request: FindRegionRequest) -> Result<FindRegionResponse, PdError> {
-        match self.call(Body::FindRegion(request), self.deadline()).await? {
-            Out::FindRegion(found) => Ok(found),
-            _ => Err(unexpected_response()),
-        }
-    }
-
     /// Registers a data directory with PD, which assigns its store id.
     pub async fn register(&self, store: wire::Store, predecessors: Vec<u64>) -> Result<RegisterStoreResponse, PdError> {
         let request = RegisterStoreRequest { store: Some(store), predecessors };
         match self.call(Body::RegisterStore(request), self.deadline()).await? {
             Out::RegisterStore(registered) => Ok(registered),
             _ => Err(unexpected_response()),
-        }
-    }
-
-    /// Fetches timestamps in batches until no caller is waiting. A short statement may start this task, so it does not
-    /// register with the supervisor. A panic fails only its batch.
-    async fn fetch_timestamps(self) {
-        loop {
-            let waiters = {
-                let mut queue = self.inner.timestamps.lock();
-                let count = queue.waiting.len().min((pd::tso::MAX_COUNT - SPARE_TIMESTAMPS) as usize);
-                if count == 0 {
-                    queue.in_flight -= 1;
-                    return;
-                }
-                queue.last_request = self.inner.drivers.clock.now();
-                queue.waiting.drain(..count).collect::<Vec<_>>()
-            };
-
-            let request = self.request_timestamps(waiters.len() as u32);
-            let supervisor = self.inner.drivers.spawn.supervisor();
-            let answer = match kv::supervisor::contain_panic(supervisor, "timestamp requests", request).await {
-                Ok(answer) => answer,
-                Err(reason) => Err(PdError::Unavailable(format!("internal error: {reason}"))),
-            };
-            for (waiter, position) in waiters.into_iter().zip(1..) {
-                // If a caller has stopped waiting, its timestamp simply stays unused.
-                let _ = waiter.send(answer.clone().map(|before| Timestamp(before + position)));
-            }
-        }
-    }
-
-    /// Asks PD for `caller_count` consecutive timestamps, and returns the number before the first. The same request
-    /// replaces the prefetched timestamps, with older ones than those.
-    async fn request_timestamps(&self, caller_count: u32) -> Result<u64, PdError> {
-        let count = caller_count + SPARE_TIMESTAMPS;
-        let requested_at = self.inner.drivers.clock.now();
-        let request = TimestampRequest { count, spare: SPARE_TIMESTAMPS };
-        let first = match self.call(Body::Timestamp(request), self.deadline()).await? {
-            Out::Timestamp(t) if t.count == count && t.last >= u64::from(count) => t.last - u64::from(count) + 1,
-            _ => return Err(unexpected_response()),
-        };
-
-        let lifetime = self.inner.drivers.clock.now().since(requested_at) * SPARE_ROUND_TRIPS;
-        let lifetime = lifetime.clamp(SPARE_LIFETIME.start, SPARE_LIFETIME.end);
-        let mut queue = self.inner.timestamps.lock();
-        let spares_end = first + u64::from(SPARE_TIMESTAMPS);
-        if first >= queue.prefetched.0.end {
-            queue.prefetched = (first..spares_end, requested_at + lifetime);
-            queue.next_renewal = (lifetime >= MIN_RENEWED_LIFETIME).then(|| requested_at + lifetime / 2);
-        }
-        Ok(spares_end - 1)
-    }
-}
-
-/// Renews the prefetched timestamps, so that a write after a pause need not wait for PD before it locks.
-async fn renew_spare_timestamps(client: std::sync::Weak<Inner>, clock: Arc<dyn Clock>) {
-    while let Some(inner) = client.upgrade() {
-        let pause = {
-            let mut queue = inner.timestamps.lock();
-            let now = clock.now();
-            let Some(due) = queue.next_renewal.filter(|_| queue.renewals_end > Some(now)) else {
-                queue.renewals_end = None;
-                return;
-            };
-            if due <= now {
-                queue.next_renewal = None;
-            }
-            due.since(now)
-        };
-
-        if pause.is_zero() {
-            // Only a response schedules the next renewal, so a failure ends the task.
-            let _ = PdClient { inner }.request_timestamps(1).await;
-        } else {
-            drop(inner);
-            clock.sleep(pause).await;
         }
     }
 }

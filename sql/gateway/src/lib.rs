@@ -24,7 +24,9 @@ pub mod advisory;
 pub mod audit_log;
 pub mod backend;
 pub mod branches;
+mod calls;
 pub mod cancel;
+mod catalog_writes;
 mod client_queues;
 pub mod config;
 pub mod garbage;
@@ -39,6 +41,7 @@ pub mod prepared;
 pub mod resources;
 mod seen_catalogs;
 pub mod sequence;
+mod sessions;
 pub mod split;
 pub mod statement_statistics;
 pub mod summary_repair;
@@ -55,56 +58,39 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
-use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot, Database, LeasedCatalog, SessionRef,
-    changes::CatalogChanges,
+    CatalogSnapshot, Database, LeasedCatalog,
     error::{SqlError, SqlResult, SqlState},
-    journal::Version,
     planted::PlantedSlot,
     role::MONITOR,
     store::{self, ids::OidAllocator, storage_ids::StorageIdAllocator},
-    table_locks::{Modes, SessionId, record::Holder},
 };
 use futures::{FutureExt, future::BoxFuture};
 use kv::resource_group::{SessionAccount, Share};
-use proto::wire::{
-    CallBackRequest, GatewayRequest, GatewayResponse, GroupUsage, JobStatus, SignalRequest, TableUse,
-    gateway_request::Body,
-};
+use proto::wire::TableUse;
 use table::{
-    counters::{Counter, Counters, NodeCounters},
+    counters::{Counters, NodeCounters},
     spill::SpillSpace,
     statistics::Statistics,
     write::RowIds,
 };
 
 use self::{
-    advisory::SessionAdvisoryLocks,
     backend::{Backend, Backends},
-    config::{ClientAccess, GatewayConfig, Startup},
+    config::{ClientAccess, GatewayConfig},
     garbage::GarbageQueue,
-    liveness::SessionList,
-    login::{LoginRequest, RequiredCredential},
     notify::Channels,
     prepared::PreparedTransactions,
     resources::ResourceGroups,
     seen_catalogs::SeenCatalogs,
-    sequence::{Pools, Sequences},
+    sequence::Pools,
     statement_statistics::Statements,
 };
+
 pub use thread::running;
 
 /// The age of the catalog lease from which a node counts as cut off. It is long enough for PD's election.
 const CUT_OFF_AFTER: Duration = Duration::from_millis(4500);
-/// How long DDL waits for all gateways to adopt its catalog version before it reports the delay to the client.
-const PUBLISH_PATIENCE: Duration = Duration::from_secs(60);
-/// Pause between attempts to have PD publish a catalog version to all gateways.
-const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
-/// The longest time that this node delays its answer to another node's table lock request, waiting for local sessions
-/// to release the table. It is limited so that the requester does not consider this node dead.
-const CALL_BACK_WAIT: Duration = Duration::from_millis(500);
 
 /// The SQL layer of a node. It holds the state that its sessions share, such as the catalog and their locks.
 pub struct Gateway {
@@ -253,27 +239,6 @@ impl Gateway {
         self.id.get().copied().unwrap_or(0)
     }
 
-    /// Tells the gateway how clients reach it. Only the first call has an effect.
-    pub fn set_client_access(&self, access: ClientAccess) {
-        self.client_access.get_or_init(|| access);
-    }
-
-    /// Returns how clients reach this node; `None` until the server has set it.
-    pub fn client_access(&self) -> Option<&ClientAccess> {
-        self.client_access.get()
-    }
-
-    /// Returns whom the node admits without a password under the default login rules.
-    pub fn trust(&self) -> login::Trust {
-        self.client_access().map(|access| access.trust).unwrap_or_default()
-    }
-
-    /// Returns whether no password has ended trust yet and the login rules are the default ones.
-    pub fn awaits_first_password(&self) -> bool {
-        let current = self.catalog.get().map(|catalog| catalog.current());
-        current.is_some_and(|catalog| !catalog.roles().has_ended_trust() && !catalog.configuration().has_login_rules())
-    }
-
     /// Returns whether a role may log in and has the privileges of `pg_monitor`, according to this node's newest
     /// catalog.
     pub fn may_monitor(&self, user: &str) -> bool {
@@ -300,24 +265,6 @@ impl Gateway {
         } else {
             Err(SqlError::unavailable("This node is cut off from the cluster.").fatal())
         }
-    }
-
-    /// Returns how a client must authenticate. Fails with 28000 if the login rules reject it, and with 57P03 if this
-    /// node does not know the current roles.
-    pub async fn proof(&self, applicant: &LoginRequest<'_>) -> SqlResult<RequiredCredential> {
-        let catalog = self.catalog.get().ok_or_else(starting_up_error)?;
-        let refused = |error: SqlError| {
-            let message = "the database system is not accepting connections";
-            SqlError::new(SqlState::CANNOT_CONNECT_NOW, message).with_detail(error.message.clone())
-        };
-
-        catalog.held().await.map_err(refused)?;
-        let current = catalog.current();
-        let now_us = self.now_us() as i64;
-        let proof =
-            login::required_credential(current.roles(), current.configuration(), self.trust(), applicant, now_us);
-        catalog.check().map_err(refused)?;
-        proof
     }
 
     /// Returns the leased catalog, or 57P03 if the gateway has not started.
@@ -356,85 +303,6 @@ impl Gateway {
         if let Some(catalog) = self.catalog.get() {
             self.resource_groups.charge_catalogs(&catalog.current(), catalog.memory_use());
         }
-    }
-
-    /// Returns this node's rows of `flaredb.usage`.
-    fn usage(&self) -> Vec<GroupUsage> {
-        self.charge_catalogs();
-        let store_id = self.client().local_store().unwrap_or_default().0;
-        let backends = self.backends.all();
-        let members = backends.iter().map(|backend| &backend.resources);
-        let rows = self.resource_groups.usage(&self.known_catalog(), members, self.config.clock.now());
-        rows.into_iter().map(|row| GroupUsage { store_id, ..row }).collect()
-    }
-
-    /// Returns the reference by which stored records name this node's session with the process id `pid`.
-    pub fn session_ref(&self, pid: u32) -> SessionRef {
-        let store = self.config.client.local_store().unwrap_or_default();
-        SessionRef { gateway: self.id(), pid, store: store.0 }
-    }
-
-    /// Lists the sessions of this node only, which takes no request.
-    pub fn local_sessions(&self) -> SessionList {
-        let store = self.config.client.local_store().unwrap_or_default();
-        let response = GatewayResponse { gateway_id: self.id(), sessions: self.backends.list(), ..Default::default() };
-        SessionList::new(&self.config.client, vec![(store, response)])
-    }
-
-    /// Returns the number of sessions.
-    pub fn sessions(&self) -> usize {
-        self.backends.len()
-    }
-
-    /// Whether another session has begun a statement within the last 20 ms.
-    pub fn is_busy_beside(&self, backend: &Backend) -> bool {
-        let since_us = self.now_us().saturating_sub(20_000);
-        self.backends.count(|other| other.pid != backend.pid && other.has_begun_since(since_us)) > 0
-    }
-
-    /// Ends every session with 57P01.
-    pub fn terminate_all(&self) {
-        self.backends.terminate_all();
-    }
-
-    /// Handles a CancelRequest for a session on any node. A wrong secret or process id is silently ignored.
-    pub async fn cancel(&self, pid: u32, secret: Bytes) {
-        let signal = SignalRequest { pid, terminate: false, secret };
-        // Ignore a request with an empty secret, which would be mistaken for a trusted signal from `pg_cancel_backend`.
-        if signal.secret.is_empty() || self.backends.signal(&signal) {
-            return;
-        }
-        if let Err(error) = self.config.client.signal(signal).await {
-            tracing::warn!(pid, %error, "a cancel request was not passed on");
-        }
-    }
-
-    /// Registers a session and assigns its process id. `startup` includes the oid of its role. The caller must call
-    /// [`Self::unregister`] when the session ends.
-    pub fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
-        let store = self.config.client.local_store().map_or(0, |store| store.0);
-        let namespace = startup.2.id;
-        let sequences = |pid| Sequences::new(Arc::clone(&self.sequence_pools), namespace, self.temporary_schema(pid));
-        let advisory = |pid| {
-            SessionAdvisoryLocks::new(
-                self.config.clone(),
-                Arc::clone(catalog),
-                self.session_ref(pid),
-                namespace,
-                self.injected_bug,
-            )
-        };
-
-        let resources = self.resource_groups.join(&catalog.current(), startup.1, &startup.2);
-        self.backends.register(store, startup, resources, sequences, self.now_us(), advisory)
-    }
-
-    /// Unregisters a session that has ended: counts its times for the statistics, and stops its LISTENs.
-    pub fn leave(&self, backend: &Backend) {
-        backend.flush_session_times(self.counters(), self.now_us());
-        self.backends.unregister(backend.pid);
-        self.notify_channels.unlisten(backend.pid, None);
-        self.release_temporary_storage(backend.pid);
     }
 
     /// Returns the catalog snapshots that sessions with the same user and search path share.
@@ -562,210 +430,8 @@ impl Gateway {
     pub fn known_database(&self, database: u32) -> Arc<CatalogSnapshot> {
         self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()
     }
-
-    /// Allocates `count` consecutive oids that are free in `catalog`, the caller's view of its database, and returns
-    /// the first.
-    pub async fn new_oids(&self, catalog: &CatalogSnapshot, count: u32) -> SqlResult<u32> {
-        self.check_not_standby("a schema change")?;
-        let committed = self.catalog.get().and_then(|leased| leased.loaded(catalog.database_id()));
-        self.id_allocators.oids.take(self.client(), catalog, committed.as_deref().unwrap_or(catalog), count).await
-    }
-
-    /// Allocates the oid for a new index of the table with this storage id. The oid is part of the index's keys, so it
-    /// is not that of a dropped index whose entries await their deletion.
-    pub async fn new_index_oid(&self, catalog: &CatalogSnapshot, storage_id: u64) -> SqlResult<u32> {
-        loop {
-            let oid = self.new_oids(catalog, 1).await?;
-            let entries = catalog::garbage::Garbage::Index(storage_id, oid);
-            if entries.is_temporary() || !entries.has_note(&self.client().begin().await?).await? {
-                return Ok(oid);
-            }
-        }
-    }
-
-    /// Allocates `count` consecutive storage ids, which no one has had before, and returns the first.
-    pub async fn new_storage_ids(&self, count: u64) -> SqlResult<u64> {
-        self.check_not_standby("a schema change")?;
-        self.id_allocators.storage_ids.take(self.client(), count).await
-    }
-
-    /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. `locks` names a
-    /// session and tables; the same commit releases the session's DDL locks on them.
-    pub async fn write_catalog(
-        &self,
-        txn: &kv::Txn,
-        changes: &CatalogChanges,
-        locks: Option<(SessionId, Vec<catalog::RelationId>)>,
-    ) -> SqlResult<Version> {
-        self.check_not_standby("a schema change")?;
-        self.check_cluster_version(&changes.gated_features()).await?;
-        let catalog = self.leased_catalog()?.load_at_cluster_version(changes.database).await?;
-        store::write((self.client(), txn), &catalog, changes, locks).await
-    }
-
-    /// Fails with 55000 if the cluster version does not allow one of the features yet.
-    pub async fn check_cluster_version(&self, features: &[proto::version::Feature]) -> SqlResult<()> {
-        if features.iter().all(|feature| self.config.pd.known_cluster_version().allows(*feature)) {
-            return Ok(());
-        }
-        let version = self.config.pd.cluster_version().await?;
-        let Some(feature) = features.iter().find(|feature| !version.allows(**feature)) else { return Ok(()) };
-        let message = format!("{} needs cluster version {}", feature.name(), feature.since());
-        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_detail(format!("The cluster is at version {}.", version.active))
-            .with_hint("Upgrade all nodes, then run `flaredb ctl cluster finalize-upgrade`."))
-    }
-
-    /// Asks PD to publish a committed catalog version, and waits until every live gateway uses it, including this one.
-    /// Fails if the publication is not confirmed in time.
-    pub async fn publish(&self, version: Version) -> SqlResult<()> {
-        let Version { number: version, entry, database, changes_placement } = version;
-        let clock = &self.config.clock;
-        let deadline = clock.now() + PUBLISH_PATIENCE;
-
-        loop {
-            match self.config.pd.publish_catalog(version, entry.clone()).await {
-                Ok(()) => break,
-                Err(error) if clock.now() >= deadline => return Err(error.into()),
-                Err(error) => {
-                    tracing::info!(version, %error, "a catalog version was not published yet");
-                    clock.sleep(PUBLISH_PAUSE).await;
-                }
-            }
-        }
-
-        if let Some(catalog) = self.catalog.get() {
-            catalog.reached(version).await;
-        }
-        if changes_placement.unwrap_or_else(|| self.known_catalog().has_placement()) {
-            self.announce_placement().boxed().await;
-        }
-
-        // The caller goes on with the new catalog, which a large change has left to be read.
-        if let Some(catalog) = self.catalog.get().filter(|catalog| catalog.is_loaded(database)) {
-            // The change is committed, so a lack of memory fails only the next statement.
-            if let Err(error) = catalog.load(database).await
-                && error.sqlstate != SqlState::OUT_OF_MEMORY
-            {
-                return Err(error);
-            }
-        }
-        Ok(())
-    }
-
-    /// Publishes the stored catalog version, after a schema change whose outcome its session has not learnt. The read
-    /// settles a commit that has left its locks behind. If the cluster stays unavailable, this gives up, and leaves the
-    /// version to [`Self::reconcile_placement`].
-    pub fn publish_stored_version(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let clock = &self.config.clock;
-            let deadline = clock.now() + PUBLISH_PATIENCE;
-            while let Err(error) = self.try_publish_stored_version().await {
-                if clock.now() >= deadline {
-                    tracing::warn!(%error, "a schema change with an unknown outcome was not published yet");
-                    return;
-                }
-                clock.sleep(PUBLISH_PAUSE).await;
-            }
-        })
-    }
-
-    async fn try_publish_stored_version(&self) -> SqlResult<()> {
-        let stored = store::version(&self.client().begin().await?).await?;
-        // A later version has a publisher of its own. This node may know `stored` from a read, and be the only one.
-        if stored < self.known_catalog().version {
-            return Ok(());
-        }
-        self.publish(stored.into()).await
-    }
-
-    /// Handles the announcement that a session, on any node, wants a DDL lock on a table. Returns the conflicting locks
-    /// of this node's sessions. A node that has not started ignores it, and reads all table locks at startup.
-    async fn on_lock_announced(&self, call: CallBackRequest) -> GatewayResponse {
-        let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
-        let session = SessionId { gateway: call.gateway_id, pid: call.pid };
-        let holder = Holder { session, change_seq: call.change_seq, modes: Modes::from_bits(call.modes as u8) };
-
-        let gateway_id = self.id();
-        // A requester on this node checks the local sessions' locks itself, so there is nothing to report.
-        let uses = if session.gateway == gateway_id {
-            Vec::new()
-        } else {
-            let wait = Duration::from_millis(call.wait_ms).min(CALL_BACK_WAIT);
-            catalog.called_back(call.table.into(), holder, wait).await
-        };
-        GatewayResponse { gateway_id, uses, ..GatewayResponse::default() }
-    }
 }
 
 fn starting_up_error() -> SqlError {
     SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database system is starting up").fatal()
-}
-
-#[async_trait]
-impl kv::GatewayService for Gateway {
-    async fn call(&self, request: GatewayRequest) -> GatewayResponse {
-        match request.body {
-            Some(Body::ListSessions(_)) => {
-                let uses = self.table_lock_uses();
-                let sessions = self.backends.list();
-                GatewayResponse { gateway_id: self.id(), sessions, uses, ..GatewayResponse::default() }
-            }
-            Some(Body::XidReport(request)) => {
-                let xid_report = Some(self.backends.xids.report(request, &*self.config.clock).await);
-                GatewayResponse { gateway_id: self.id(), xid_report, ..GatewayResponse::default() }
-            }
-            Some(Body::XidStatus(request)) => {
-                let xid_status = self.backends.xids.status(request.xid).into();
-                GatewayResponse { xid_status, ..GatewayResponse::default() }
-            }
-            Some(Body::CallBack(call)) => self.on_lock_announced(call).await,
-            Some(Body::HandBack(back)) => {
-                if let Some(catalog) = self.catalog.get() {
-                    let session = SessionId { gateway: back.gateway_id, pid: back.pid };
-                    let holder =
-                        Holder { session, change_seq: back.change_seq, modes: Modes::from_bits(back.modes as u8) };
-                    catalog.barriers().set(back.table.into(), holder);
-                }
-                GatewayResponse::default()
-            }
-            Some(Body::Signal(signal)) => {
-                GatewayResponse { signalled: self.backends.signal(&signal), ..GatewayResponse::default() }
-            }
-            Some(Body::Counters(request)) if request.analysed_oid != 0 => {
-                let counters = self.node_counters().of(request.database_id);
-                counters.clear(Counter::ModifiedRows, request.analysed_oid);
-                counters.clear(Counter::DeadRows, request.analysed_oid);
-                GatewayResponse::default()
-            }
-            Some(Body::Counters(request)) if request.reset || request.reset_oid != 0 => {
-                self.backends.flush_session_times(self.counters(), self.now_us());
-                let only = Some(request.reset_oid).filter(|oid| *oid != 0);
-                let catalog = self.catalog.get().and_then(|catalog| catalog.loaded(request.database_id));
-                self.node_counters().reset(request.database_id, catalog.as_deref(), only, self.now_us());
-                GatewayResponse::default()
-            }
-            Some(Body::Counters(request)) => {
-                self.backends.flush_session_times(self.counters(), self.now_us());
-                let counters = self.node_counters().of(request.database_id).list(&request.object_ids);
-                GatewayResponse { counters, ..GatewayResponse::default() }
-            }
-            Some(Body::Statements(request)) => {
-                GatewayResponse { statements: self.statements().answer(&request), ..GatewayResponse::default() }
-            }
-            Some(Body::ListJobs(_)) => {
-                let store_id = self.client().local_store().unwrap_or_default().0;
-                let jobs = self.client().jobs().list();
-                let jobs = jobs.into_iter().map(|job| JobStatus { store_id, ..job }).collect();
-                GatewayResponse { jobs, ..GatewayResponse::default() }
-            }
-            Some(Body::Usage(_)) => GatewayResponse { usage: self.usage(), ..GatewayResponse::default() },
-            Some(Body::ListTasks(_)) => GatewayResponse { tasks: self.standing_tasks(), ..GatewayResponse::default() },
-            Some(Body::Poke(_)) => {
-                self.notify_channels.wake_delivery();
-                GatewayResponse::default()
-            }
-            None => GatewayResponse::default(),
-        }
-    }
 }

@@ -7,12 +7,15 @@
 mod backlog;
 mod discard;
 mod encrypted_env;
+mod errors;
 mod ingest;
 mod integrity;
 mod manifest;
+mod options;
 mod reclaim;
 mod rekey;
 mod repair;
+mod snapshot;
 mod unfinished;
 
 use std::{
@@ -25,86 +28,30 @@ use std::{
 };
 
 use bytes::Bytes;
+use encrypted_env::encrypted_env;
+use integrity::SyncLedgerRecorder;
 use proto::KeyRange;
-use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
-    DBRawIterator, Env, InfoLogger, LogLevel, Options, Range, ReadOptions, SliceTransform, SnapshotWithThreadMode,
-    SstFileWriter,
-};
+use reclaim::SpaceReclaimer;
+use repair::TableRepair;
+use rocksdb::{Cache, ColumnFamily, ColumnFamilyDescriptor, DB, Env, Options, Range, ReadOptions, SstFileWriter};
 
+use self::{
+    errors::{damage_reporting_error_mapper, engine_error, file_error, open_error, report_if_corruption},
+    options::{column_family_options, database_options, sst_file_options, table_options},
+    snapshot::RocksSnapshot,
+};
 use super::{
-    Cf, Cursor, DamageDetection, Engine, EngineBacklog, EngineError, Files, GROUP_SUFFIX_LEN, ObserverSlot, Part,
-    Snapshot, SortedRecords, WriteBatch, WriteOp,
+    Cf, DamageDetection, Engine, EngineBacklog, EngineError, Files, ObserverSlot, Part, Snapshot, SortedRecords,
+    WriteBatch, WriteOp,
     files::DiskFiles,
     ledger::FileChecksum,
     parts::{self, PartWriter},
-    run::{RunIndex, RunTracker},
+    run::RunTracker,
 };
-use crate::{
-    damage::{DamageSlot, Severity},
-    encryption::Encryption,
-};
+use crate::{damage::DamageSlot, encryption::Encryption};
+pub use options::RocksOptions;
+
 pub use discard::discard_tables;
-use encrypted_env::encrypted_env;
-use integrity::SyncLedgerRecorder;
-use reclaim::SpaceReclaimer;
-use repair::TableRepair;
-
-/// RocksDB's memory and thread settings. The defaults let three processes fit on a small machine.
-#[derive(Clone, Copy, Debug)]
-pub struct RocksOptions {
-    /// The size of the cache of uncompressed blocks, in bytes. All column families share it.
-    pub block_cache_bytes: usize,
-    /// The size of one memtable of the `data` column family, in bytes. The `lock` column family's memtables are half as
-    /// big.
-    pub memtable_bytes: usize,
-    /// The number of RocksDB's background threads for flushes and compactions.
-    pub background_jobs: i32,
-    /// The limit on open files. Each costs a file descriptor and some KiB. A read of any other file must open it first.
-    pub open_files: i32,
-}
-
-impl Default for RocksOptions {
-    fn default() -> Self {
-        RocksOptions { block_cache_bytes: 256 << 20, memtable_bytes: 64 << 20, background_jobs: 2, open_files: 1024 }
-    }
-}
-
-/// The limit on all memtables together, as a multiple of the data memtable's size. Beyond it RocksDB flushes the
-/// oldest.
-const TOTAL_MEMTABLE_SIZE_FACTOR: usize = 3;
-/// The limit on RocksDB's write-ahead log, in bytes. Beyond it the oldest memtable is flushed, so that crash recovery
-/// takes only seconds.
-const MAX_WAL_BYTES: u64 = 256 << 20;
-/// Bloom filter bits per key, for about 1 % false positives.
-const BLOOM_BITS_PER_KEY: f64 = 10.0;
-
-/// The size of the files that compactions of `data` write, as in TiKV. A wave of deletions moves through the keys, and
-/// each of its flushes has whole files rewritten. With RocksDB's 64 MiB, the same file is rewritten several times.
-const TARGET_DATA_SST_BYTES: u64 = 8 << 20;
-
-/// The size of the sliding window, in records, in which a file's deletions are counted.
-const DELETION_WINDOW_RECORDS: usize = 16 << 10;
-/// An SST file is compacted if any `DELETION_WINDOW_RECORDS` consecutive records contain this many deletions.
-const COMPACTION_TRIGGER_DELETIONS: usize = 8 << 10;
-/// An SST file is marked for compaction if at least this fraction of all its records are deletions.
-const COMPACTION_TRIGGER_DELETION_RATIO: f64 = 0.5;
-
-/// A RocksDB option that works around needless compactions. By default, RocksDB immediately rewrites each file that was
-/// ingested while a snapshot was open (see `tests/upstream/rocksdb_ingest_rewrite.sh`). That cannot be turned off, so
-/// it is delayed by 30 days.
-const DELAY_BOTTOMMOST_COMPACTION_OPTION: &str = "bottommost_file_compaction_delay=2592000";
-
-/// A RocksDB option that records a checksum of each whole SST file in the manifest.
-const FILE_CHECKSUMS_OPTION: &str = "file_checksum_gen_factory=FileChecksumGenCrc32cFactory";
-
-/// A RocksDB option that turns write groups off. They would save no sync here, and a small batch of the store loop
-/// would wait for a large one of the apply thread that came after it.
-const DISABLE_GROUP_COMMIT_OPTION: &str = "max_write_batch_group_size_bytes=1";
-
-/// A RocksDB option that turns the preallocation of files off. It would take a memtable's size, about 70 MB, for an
-/// empty write-ahead log. It only makes frequent syncs cheaper, and commits sync the Raft log instead.
-const NO_PREALLOCATION_OPTION: &str = "allow_fallocate=false";
 
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
 
@@ -321,174 +268,6 @@ fn start_background_threads() {
     };
     // After a failure RocksDB starts the threads itself, with ordinary priority.
     START.call_once(|| crate::driver::try_run_at_low_priority(start));
-}
-
-fn database_options(options: RocksOptions, env: Option<&Env>) -> Options {
-    let settings = [FILE_CHECKSUMS_OPTION, DISABLE_GROUP_COMMIT_OPTION, NO_PREALLOCATION_OPTION].join(";");
-    let mut db = Options::default().get_options_from_string(settings.as_str()).expect("RocksDB has the options");
-    if let Some(env) = env {
-        db.set_env(env);
-    }
-
-    // A writer that waits must sleep. If it yields on a busy machine, it loses its core for a whole time slice.
-    db.set_enable_write_thread_adaptive_yield(false);
-    db.create_if_missing(true);
-    db.create_missing_column_families(true);
-    db.set_wal_recovery_mode(rocksdb::DBRecoveryMode::PointInTime);
-    // Without this, recovery skips a missing or shortened file in the middle of the write-ahead log.
-    db.set_track_and_verify_wals_in_manifest(true);
-
-    // Avoid a system call per write: the WAL buffer is flushed only when full, at a memtable switch, and in `sync`.
-    db.set_manual_wal_flush(true);
-    db.set_max_total_wal_size(MAX_WAL_BYTES);
-    db.set_db_write_buffer_size(options.memtable_bytes * TOTAL_MEMTABLE_SIZE_FACTOR);
-    db.set_max_background_jobs(options.background_jobs);
-
-    db.set_bytes_per_sync(1 << 20);
-    // Otherwise one sync writes all of a large transaction at once, and the syncs of the Raft log wait behind it.
-    db.set_wal_bytes_per_sync(1 << 20);
-
-    db.set_max_open_files(options.open_files);
-    db.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Info, forward_rocksdb_log));
-    db.set_stats_dump_period_sec(0);
-    db.set_paranoid_checks(true);
-    db
-}
-
-/// Passes a message of RocksDB to the node's log, under the target `rocksdb`.
-fn forward_rocksdb_log(level: LogLevel, message: &str) {
-    /// RocksDB gives these notes as warnings for healthy files that it ingests.
-    const HARMLESS_ROCKSDB_WARNINGS: [&str; 3] =
-        ["Tail prefetch size", "opened without unique ID", "File ingestion handle destroyed"];
-    let message = message.trim_end();
-    match level {
-        LogLevel::Error | LogLevel::Fatal => tracing::error!(target: "rocksdb", "{message}"),
-        LogLevel::Warn if !HARMLESS_ROCKSDB_WARNINGS.iter().any(|note| message.contains(note)) => {
-            tracing::warn!(target: "rocksdb", "{message}");
-        }
-        _ => tracing::debug!(target: "rocksdb", "{message}"),
-    }
-}
-
-/// The table options of all SST files, including ingested ones.
-fn table_options() -> BlockBasedOptions {
-    let mut table = BlockBasedOptions::default();
-    table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
-    table.set_block_size(16 << 10);
-    table.set_format_version(5);
-    table
-}
-
-/// Returns the SST options for the column family `cf`. The Bloom filters of `data` index keys without their version
-/// suffix, and those of the other families index whole keys. With `None`, filters index both, so that the file can be
-/// ingested into any family.
-fn sst_file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
-    let mut options = Options::default();
-    if cf == Some(Cf::Data) {
-        options = options.get_options_from_string(DELAY_BOTTOMMOST_COMPACTION_OPTION).expect("RocksDB has the option");
-    }
-    if matches!(cf, None | Some(Cf::Data)) {
-        // The filters of a large table do not fit into the block cache. In partitions, a miss reads 4 KiB of one
-        // instead of megabytes.
-        table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-        table.set_partition_filters(true);
-        // SST files record this name, and RocksDB ignores the prefix filter of a file with another name.
-        let groups = SliceTransform::create(
-            "flaredb.KeyGroup.8",
-            bloom_filter_prefix,
-            Some(|key| key.len() >= GROUP_SUFFIX_LEN),
-        );
-        options.set_prefix_extractor(groups);
-    }
-
-    table.set_whole_key_filtering(cf != Some(Cf::Data));
-    options.set_block_based_table_factory(&table);
-    options.set_compression_type(DBCompressionType::Lz4);
-    options
-}
-
-fn bloom_filter_prefix(key: &[u8]) -> &[u8] {
-    &key[..key.len().saturating_sub(GROUP_SUFFIX_LEN)]
-}
-
-fn column_family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
-    let mut table = table_options();
-    table.set_block_cache(cache);
-    table.set_cache_index_and_filter_blocks(true);
-    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-
-    let mut family = sst_file_options(table, Some(cf));
-    backlog::disable_write_stalls(&mut family);
-    family.set_level_compaction_dynamic_level_bytes(true);
-    // Reads must skip tombstones until they are compacted away, so compact files with many deletions early.
-    family.add_compact_on_deletion_collector_factory(
-        DELETION_WINDOW_RECORDS,
-        COMPACTION_TRIGGER_DELETIONS,
-        COMPACTION_TRIGGER_DELETION_RATIO,
-    );
-
-    match cf {
-        Cf::Data => {
-            // Most reads are for rows that are not in the memtable, and a Bloom filter lets them skip it.
-            family.set_memtable_prefix_bloom_ratio(0.02);
-            family.set_write_buffer_size(memtable_bytes);
-            family.set_target_file_size_base(TARGET_DATA_SST_BYTES);
-            // Nearly each flushed file spans all keys, so its compaction rewrites the whole first level.
-            family.set_max_bytes_for_level_base(2 * memtable_bytes as u64);
-        }
-        Cf::Lock => {
-            // Nearly every lock lookup finds nothing, so give the memtable a filter too.
-            family.set_memtable_prefix_bloom_ratio(0.05);
-            family.set_memtable_whole_key_filtering(true);
-            family.set_write_buffer_size(memtable_bytes / 2);
-        }
-        Cf::Meta => family.set_write_buffer_size(4 << 20),
-    }
-    family
-}
-
-fn open_error(directory: &Path, error: &rocksdb::Error) -> EngineError {
-    let path = directory.display();
-    let text = error.to_string();
-    if matches!(error.kind(), rocksdb::ErrorKind::Corruption) {
-        EngineError::Corrupt(format!("{path}: {text}"))
-    } else if matches!(error.kind(), rocksdb::ErrorKind::IOError) {
-        EngineError::Io(format!("{path}: {text}"))
-    } else {
-        EngineError::Directory(format!("can't open the state in {path}: {text}"))
-    }
-}
-
-fn file_error(path: &Path, error: &std::io::Error) -> EngineError {
-    EngineError::Io(format!("{}: {error}", path.display()))
-}
-
-fn engine_error(error: rocksdb::Error) -> EngineError {
-    match error.kind() {
-        rocksdb::ErrorKind::Corruption => EngineError::Corrupt(error.to_string()),
-        _ => EngineError::Io(error.to_string()),
-    }
-}
-
-/// Reports `error` as damage if it is a failed checksum, and returns it.
-fn report_if_corruption(damage: &DamageSlot, error: EngineError) -> EngineError {
-    if let EngineError::Corrupt(reason) = &error {
-        damage.report(Severity::BadTable, reason);
-    }
-    error
-}
-
-/// Returns a function that converts an error of the open database, and reports it if it is damage.
-fn damage_reporting_error_mapper(damage: &DamageSlot) -> impl Fn(rocksdb::Error) -> EngineError {
-    move |error| report_if_corruption(damage, engine_error(error))
-}
-
-/// Converts an error of a read, and reports it as damage or as a failure of the disk.
-fn read_error(damage: &DamageSlot, error: rocksdb::Error) -> EngineError {
-    if matches!(error.kind(), rocksdb::ErrorKind::IOError) {
-        damage.read_errors().record(error.as_ref());
-    }
-    damage_reporting_error_mapper(damage)(error)
 }
 
 /// Returns the end of a range as an explicit key, which RocksDB requires. An empty `end` means "unbounded", and becomes
@@ -732,146 +511,6 @@ impl PartWriter for SstExportWriter<'_> {
     }
     fn finish(mut self: Box<Self>) -> Result<(), EngineError> {
         self.0.finish().map_err(engine_error)
-    }
-}
-
-/// A snapshot that keeps its database open.
-struct RocksSnapshot {
-    // This field must be declared before `db`, so that the snapshot is dropped before the database that it borrows.
-    snapshot: SnapshotWithThreadMode<'static, DB>,
-    lock_run_index: RunIndex,
-    corrupt_lock_range: Option<Arc<KeyRange>>,
-    db: Arc<DB>,
-    detected_corruption: Arc<DamageSlot>,
-}
-
-impl RocksSnapshot {
-    #[allow(unsafe_code)]
-    fn new(engine: &RocksEngine, runs: RunIndex) -> Self {
-        let db = engine.db.clone();
-        let damage = engine.detected_corruption.clone();
-        let unreadable_lock_range = engine.unreadable_lock_range.clone();
-        let snapshot = db.snapshot();
-        // SAFETY: the snapshot borrows the DB behind the Arc, which does not move and which `self.db` keeps alive
-        // longer than `self.snapshot` (fields drop in order). The 'static never leaves this struct.
-        let snapshot = unsafe {
-            std::mem::transmute::<SnapshotWithThreadMode<'_, DB>, SnapshotWithThreadMode<'static, DB>>(snapshot)
-        };
-        RocksSnapshot {
-            snapshot,
-            lock_run_index: runs,
-            corrupt_lock_range: unreadable_lock_range,
-            db,
-            detected_corruption: damage,
-        }
-    }
-
-    /// Fails if a read of `cf` `touches` keys whose runs are unknown.
-    fn check_lock_runs_readable(&self, cf: Cf, touches: impl FnOnce(&KeyRange) -> bool) -> Result<(), EngineError> {
-        if cf == Cf::Lock && self.corrupt_lock_range.as_deref().is_some_and(touches) {
-            return Err(EngineError::Corrupt("a block of locks is damaged".into()));
-        }
-        Ok(())
-    }
-
-    fn cursor_with_options<'a>(&'a self, mut options: ReadOptions, cf: Cf, upper: &[u8]) -> Box<dyn Cursor + 'a> {
-        if !upper.is_empty() {
-            options.set_iterate_upper_bound(upper);
-        }
-        let iterator = cf_handle(&self.db, cf).map(|family| self.snapshot.raw_iterator_cf_opt(family, options));
-        Box::new(RocksCursor { iterator, detected_corruption: &self.detected_corruption })
-    }
-}
-
-impl Snapshot for RocksSnapshot {
-    fn runs(&self) -> &RunIndex {
-        &self.lock_run_index
-    }
-
-    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.check_lock_runs_readable(cf, |range| range.contains(key))?;
-        let value = self
-            .snapshot
-            .get_pinned_cf(cf_handle(&self.db, cf)?, key)
-            .map_err(|error| read_error(&self.detected_corruption, error))?;
-        Ok(value.map(|v| Bytes::copy_from_slice(&v)))
-    }
-
-    fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
-        // Locks in a range with damaged run locks are unknown. The cursor then fails when it is moved.
-        let overlaps = |range: &KeyRange| range.intersect(&KeyRange::new(lower.to_vec(), upper.to_vec())).is_some();
-        if let Err(error) = self.check_lock_runs_readable(cf, overlaps) {
-            return Box::new(RocksCursor { iterator: Err(error), detected_corruption: &self.detected_corruption });
-        }
-
-        let mut options = ReadOptions::default();
-        // The scan may cross key prefixes, so it must not use the prefix Bloom filters.
-        options.set_total_order_seek(true);
-        options.set_iterate_lower_bound(lower);
-        self.cursor_with_options(options, cf, upper)
-    }
-
-    fn group_cursor<'a>(&'a self, _lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
-        let mut options = ReadOptions::default();
-        options.set_prefix_same_as_start(true);
-        self.cursor_with_options(options, Cf::Data, upper)
-    }
-}
-
-struct RocksCursor<'a> {
-    /// The iterator, or the error from creating it, which the first seek returns.
-    iterator: Result<DBRawIterator<'a>, EngineError>,
-    detected_corruption: &'a DamageSlot,
-}
-
-impl<'a> RocksCursor<'a> {
-    fn move_cursor(&mut self, step: impl FnOnce(&mut DBRawIterator<'a>)) -> Result<bool, EngineError> {
-        let iterator = self.iterator.as_mut().map_err(|e| e.clone())?;
-        step(iterator);
-        if iterator.valid() {
-            return Ok(true);
-        }
-        iterator.status().map_err(|error| read_error(self.detected_corruption, error))?;
-        Ok(false)
-    }
-
-    fn positioned_iterator(&self) -> &DBRawIterator<'a> {
-        self.iterator.as_ref().expect("the cursor stands on a record")
-    }
-}
-
-impl Cursor for RocksCursor<'_> {
-    fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        self.move_cursor(|iterator| iterator.seek(key))
-    }
-    fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        self.move_cursor(|iterator| iterator.seek_for_prev(key))
-    }
-    fn seek_to_first(&mut self) -> Result<bool, EngineError> {
-        self.move_cursor(|iterator| iterator.seek_to_first())
-    }
-    fn seek_to_last(&mut self) -> Result<bool, EngineError> {
-        self.move_cursor(|iterator| iterator.seek_to_last())
-    }
-    fn next(&mut self) -> Result<bool, EngineError> {
-        self.move_cursor(|iterator| {
-            if iterator.valid() {
-                iterator.next()
-            }
-        })
-    }
-    fn prev(&mut self) -> Result<bool, EngineError> {
-        self.move_cursor(|iterator| {
-            if iterator.valid() {
-                iterator.prev()
-            }
-        })
-    }
-    fn key(&self) -> &[u8] {
-        self.positioned_iterator().key().expect("the cursor stands on a record")
-    }
-    fn value(&self) -> &[u8] {
-        self.positioned_iterator().value().expect("the cursor stands on a record")
     }
 }
 

@@ -29,7 +29,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("kv/src/service/write/proposal.rs", 1, "a proposal"),
     ("node/src/admission/mod.rs", 2, "a probe or a write"),
     ("node/src/links/mod.rs", 1, "a ping"),
-    ("node/src/node.rs", 1, "a handover"),
+    ("node/src/node/assembly.rs", 1, "a handover"),
     ("node/src/operator_steps.rs", 1, "a step"),
     ("node/src/pd/client.rs", 2, "a request, or the queued requests for timestamps"),
     ("node/src/pd/role.rs", 1, "a request"),
@@ -77,7 +77,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("sql/session/src/session/transaction/mod.rs", 2, "the end of a transaction"),
     ("sql/session/src/session/walsender/slots/guard.rs", 2, "a session's use of a slot"),
     ("sql/subscriber/src/launcher.rs", 1, "a worker, whose panic counts for its service"),
-    ("sql/table/src/statistics/mod.rs", 1, "an analysis"),
+    ("sql/table/src/statistics/automatic.rs", 1, "an analysis"),
 ];
 
 /// The folders of tests and benchmarks.
