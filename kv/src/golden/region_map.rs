@@ -4,7 +4,7 @@ use goldenscript::ArgumentConsumer;
 use proto::{Epoch, KeyRange, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term, wire::RegionError};
 
 use super::script::{Outcome, key, next};
-use crate::client::routing::{Route, region_map::RegionMap};
+use crate::client::routing::region_map::{RegionMap, Route};
 
 /// The script's state: a region map, and the route that the last `locate` command returned.
 #[derive(Default)]

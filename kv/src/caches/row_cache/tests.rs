@@ -97,14 +97,14 @@ fn assert_mirrors(cache: &RowCache, reader: &Reader<'_>, ts: Timestamp) {
         assert_eq!(value_at(Timestamp::MAX), is_free.then_some(stored.value), "{key:?}");
         assert!(value_at(ts).is_none_or(|value| value == reader.get(&key, ts).unwrap()), "{key:?}");
 
-        let range = KeyRange::new(key.clone(), key(key[6] + 5));
+        let range = KeyRange::new(key.clone(), self::key(key[6] + 5));
         for reverse in [false, true] {
             let mut rest = range.clone();
             let mut rows = BTreeMap::new();
             let stop = cache.scan(&mut rest, ts, reverse, |key, value| {
                 rows.len() < 2 && rows.insert(key.to_vec(), Bytes::copy_from_slice(value)).is_none()
             });
-            for key in (0..KEYS).map(key) {
+            for key in (0..KEYS).map(self::key) {
                 let is_covered = range.contains(&key) && (stop == ScanStop::End || !rest.contains(&key));
                 assert_eq!(rows.remove(&key[..]), reader.get(&key, ts).unwrap().filter(|_| is_covered), "{key:?}");
                 assert!(!is_covered || reader.lock(&key).unwrap().is_none());
