@@ -17,7 +17,7 @@ use crate::{
     Accounts, FORMAT, Guarantee, Header, History, Level, Operation, Outcome, Transaction, Transfer, Workload, check,
 };
 
-test_each_path! { in "history/testscripts" as scripts => |path: &Path| {
+test_each_path! { in "isolation_checker/testscripts" as scripts => |path: &Path| {
     goldenscript::run(&mut Script::default(), path).expect("the script runs");
 } }
 
