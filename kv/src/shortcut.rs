@@ -7,6 +7,8 @@
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
+use proto::{StoreId, wire::ShortcutStatus};
+
 /// A faster way to read or to commit. `docs/internals/statement.md` says what each one gains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortcut {
@@ -131,13 +133,14 @@ impl Shortcuts {
         answer
     }
 
-    /// Returns how often `shortcut` was entered.
-    pub fn tries(&self, shortcut: Shortcut) -> u64 {
-        self.counters[shortcut as usize].tries.load(Ordering::Relaxed)
-    }
-
-    /// Returns how many tries of `shortcut` have ended in the ordinary way.
-    pub fn fallbacks(&self, shortcut: Shortcut) -> u64 {
-        self.counters[shortcut as usize].fallbacks.load(Ordering::Relaxed)
+    /// Returns the switch and the counters of each shortcut. `store` is that of this node.
+    pub fn statuses(&self, store: StoreId) -> Vec<ShortcutStatus> {
+        Vec::from_iter(Shortcut::ALL.map(|(shortcut, name)| ShortcutStatus {
+            store_id: store.0,
+            name: name.to_owned(),
+            is_enabled: self.is_enabled(shortcut),
+            tries: self.counters[shortcut as usize].tries.load(Ordering::Relaxed),
+            fallbacks: self.counters[shortcut as usize].fallbacks.load(Ordering::Relaxed),
+        }))
     }
 }

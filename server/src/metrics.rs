@@ -34,6 +34,7 @@ fn render(scrape: ScrapeRegistry, server: &Server) -> String {
     add_task_metrics(&scrape, &server.tasks.standing().statuses());
     add_job_metrics(&scrape, server);
     add_statement_metrics(&scrape, server);
+    add_shortcut_metrics(&scrape, server);
     add_storage_metrics(&scrape, server);
     add_link_metrics(&scrape, &server.node.links());
     add_damage_metrics(&scrape, server);
@@ -158,6 +159,21 @@ fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {
         let seconds = Counter::with_opts(opts("lock_wait_seconds_total", "Time spent in this store's lock queues."));
         scrape.register(seconds, |seconds| seconds.inc_by(load(&waits.waited_us) as f64 / 1e6));
     }
+}
+
+fn add_shortcut_metrics(scrape: &ScrapeRegistry, server: &Server) {
+    let Some(gateway) = server.sql_listener.gateway() else { return };
+    let shortcuts = gateway.client().shortcuts().statuses(proto::StoreId::default());
+    let by_name = |value: fn(&proto::wire::ShortcutStatus) -> u64| {
+        Vec::from_iter(shortcuts.iter().map(|shortcut| (vec![shortcut.name.as_str()], value(shortcut))))
+    };
+
+    let enabled = by_name(|shortcut| shortcut.is_enabled.into());
+    scrape.gauges("shortcut_enabled", "0 while a shortcut is switched off.", &["shortcut"], &enabled);
+    let tries = by_name(|shortcut| shortcut.tries);
+    scrape.counters("shortcut_tries_total", "Times that a shortcut was entered.", &["shortcut"], &tries);
+    let fallbacks = by_name(|shortcut| shortcut.fallbacks);
+    scrape.counters("shortcut_fallbacks_total", "Tries that ended in the ordinary way.", &["shortcut"], &fallbacks);
 }
 
 fn add_storage_metrics(scrape: &ScrapeRegistry, server: &Server) {

@@ -60,6 +60,8 @@ pub enum View {
     Backups,
     /// `flaredb.paused_jobs`: the databases whose cron jobs and row-level TTL are paused.
     PausedJobs,
+    /// `flaredb.shortcuts`: the switches and counters of each node's shortcuts.
+    Shortcuts,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -82,7 +84,7 @@ pub enum View {
 
 impl View {
     /// The views of the schema `flaredb`, with their names.
-    pub const OWN: [(&str, View); 19] = [
+    pub const OWN: [(&str, View); 20] = [
         ("regions", View::Regions),
         ("region_peers", View::RegionPeers),
         ("placement", View::Placement),
@@ -102,6 +104,7 @@ impl View {
         ("tasks", View::Tasks),
         ("backups", View::Backups),
         ("paused_jobs", View::PausedJobs),
+        ("shortcuts", View::Shortcuts),
     ];
 
     /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
@@ -175,6 +178,9 @@ impl View {
             View::Standby => STANDBY,
             View::Usage => USAGE,
             View::Tasks => TASKS,
+            View::Shortcuts => {
+                &[("store_id", Int8), ("name", Text), ("is_enabled", Bool), ("tries", Int8), ("fallbacks", Int8)]
+            }
             View::Backups => BACKUPS,
             View::PausedJobs => &[("database", Text), ("cause", Text), ("resume_with", Text)],
             View::NamespaceGrants => {

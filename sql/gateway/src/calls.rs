@@ -102,6 +102,10 @@ impl kv::GatewayService for Gateway {
             }
             Some(Body::Usage(_)) => GatewayResponse { usage: self.usage(), ..GatewayResponse::default() },
             Some(Body::ListTasks(_)) => GatewayResponse { tasks: self.standing_tasks(), ..GatewayResponse::default() },
+            Some(Body::ListShortcuts(_)) => {
+                let shortcuts = self.client().shortcuts().statuses(self.client().local_store().unwrap_or_default());
+                GatewayResponse { shortcuts, ..GatewayResponse::default() }
+            }
             Some(Body::Poke(_)) => {
                 self.notify_channels.wake_delivery();
                 GatewayResponse::default()

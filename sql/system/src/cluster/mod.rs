@@ -14,6 +14,7 @@
 //!   flaredb.stashed_advice     a row for each entry of an advice stash, and one for each empty stash
 //!   flaredb.jobs           a row for each background job of any node that runs, or has ended lately
 //!   flaredb.tasks          a row for each standing task of each node: its kind, its state and its failures
+//!   flaredb.shortcuts      a row for each shortcut of each node: whether it is on, its tries and its fallbacks
 //!   flaredb.dropped        a row for each dropped, truncated or rewritten object that the past still has
 //!   flaredb.subscriptions  a row for each subscription of the database: state, position, lag and last error
 //!   flaredb.standby        one row on a standby: the time of its source that it has reached, its lag and its error

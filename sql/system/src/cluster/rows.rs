@@ -12,7 +12,10 @@ use catalog::{
 };
 use proto::{
     KeyRange, keyspace,
-    wire::{OperatorState, PeerRole, PlacementPolicy, RegionPlacement, RegionStatus, StoreState},
+    wire::{
+        ListShortcutsRequest, OperatorState, PeerRole, PlacementPolicy, RegionPlacement, RegionStatus, StoreState,
+        gateway_request::Body,
+    },
 };
 use table::codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visible_part};
 
@@ -92,6 +95,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::Dropped => super::dropped::add_dropped_rows(&mut rows, client, catalog).await?,
         View::Usage => super::usage::add_usage_rows(&mut rows, client, catalog).await?,
         View::Tasks => super::tasks::add_task_rows(&mut rows, client, catalog).await?,
+        View::Shortcuts => add_shortcut_rows(&mut rows, client).await?,
         View::Jobs => super::jobs::add_job_rows(&mut rows, client, catalog).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
@@ -103,6 +107,20 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         }
     }
     Ok(rows)
+}
+
+async fn add_shortcut_rows(rows: &mut SystemTable, client: &kv::Client) -> Result<(), SqlError> {
+    let gateways = client.ask_gateways(Body::ListShortcuts(ListShortcutsRequest {})).await?;
+    for shortcut in gateways.iter().flat_map(|gateway| &gateway.shortcuts) {
+        rows.push(&[
+            ("store_id", int_datum(shortcut.store_id)),
+            ("name", text(&shortcut.name)),
+            ("is_enabled", Datum::Bool(shortcut.is_enabled)),
+            ("tries", int_datum(shortcut.tries)),
+            ("fallbacks", int_datum(shortcut.fallbacks)),
+        ]);
+    }
+    Ok(())
 }
 
 /// Adds the row of `flaredb.standby`, if the cluster is a standby.
