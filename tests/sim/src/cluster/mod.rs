@@ -11,6 +11,7 @@ mod bug;
 pub mod damage;
 pub mod nodes;
 pub mod read_errors;
+mod shortcuts;
 pub mod stores;
 pub mod twins;
 

@@ -24,7 +24,7 @@ use raftstore::{StoreConfig, StoreCore, StoreHandle, Transport, snapshot::Outgoi
 use rand::RngExt;
 
 use super::{
-    Bug, Cluster, Settings, SystemUnderTest,
+    Bug, Cluster, Settings, SystemUnderTest, shortcuts,
     stores::{SHORT_LOG, SYNC_EVERY},
 };
 use crate::{
@@ -107,6 +107,8 @@ pub struct Nodes<T: Application> {
     pd_checker: PdInvariantChecker,
     /// Whether the nodes watch their links, and route around those that fail.
     uses_relays: bool,
+    /// Whether the seed may switch shortcuts off. Tests that count requests need them all.
+    switches_shortcuts: bool,
     /// The number of the first nodes that found the cluster. The others join it.
     founder_count: usize,
 }
@@ -139,10 +141,20 @@ impl<T: Application> Nodes<T> {
         application: T,
         rules: node::Rules,
     ) -> Arc<Cluster<Self>> {
-        Self::cluster_with_joiners(world, nodes, 0, settings, application, rules)
+        let pd_checker = PdInvariantChecker::default();
+        let software = Nodes {
+            application,
+            rules,
+            pd_checker,
+            uses_relays: false,
+            switches_shortcuts: true,
+            founder_count: nodes,
+        };
+        Cluster::new(world, nodes, settings, software)
     }
 
     /// Like `cluster_with`, but `joiner_count` more nodes join the founded cluster, and so begin without replicas.
+    /// All shortcuts stay on.
     pub fn cluster_with_joiners(
         world: World,
         founder_count: usize,
@@ -152,7 +164,8 @@ impl<T: Application> Nodes<T> {
         rules: node::Rules,
     ) -> Arc<Cluster<Self>> {
         let pd_checker = PdInvariantChecker::default();
-        let software = Nodes { application, rules, pd_checker, uses_relays: false, founder_count };
+        let software =
+            Nodes { application, rules, pd_checker, uses_relays: false, switches_shortcuts: false, founder_count };
         Cluster::new(world, founder_count + joiner_count, settings, software)
     }
 
@@ -162,7 +175,8 @@ impl<T: Application> Nodes<T> {
         let mut rules = node::Rules { gc: HASTY_GC, ..node::Rules::default() };
         rules.disabled.insert("colocate-leader".into());
         let pd_checker = PdInvariantChecker::default();
-        let software = Nodes { application, rules, pd_checker, uses_relays: true, founder_count: nodes };
+        let software =
+            Nodes { application, rules, pd_checker, uses_relays: true, switches_shortcuts: true, founder_count: nodes };
         Cluster::new(world, nodes, settings, software)
     }
 
@@ -259,6 +273,10 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
             let world = cluster.world.clone();
             let bug = cluster.settings.bug;
             spawn_coverage_counter(&world, &node, owner);
+            // A planted bug may be in a shortcut.
+            if cluster.software.switches_shortcuts && bug == Bug::None {
+                shortcuts::switch_at_random(&world, owner, Arc::clone(node.client().shortcuts()));
+            }
             cluster.software.application.move_in(StartedNode { node, world, owner, clock, bug }).await
         })
     }
