@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use anyhow::Context;
 use catalog::store::ids::InitialCounters;
 use futures::future::try_join_all;
-use proto::keyspace::{SQL_KEYSPACE, table_prefix};
+use proto::{
+    keyspace::{SQL_KEYSPACE, table_prefix},
+    wire::SchedulersRequest,
+};
 use server::{
     config::{PlacementOptions, StartOptions},
     memory::Budget,
@@ -20,10 +23,14 @@ use tests::{
 use tokio::runtime::Runtime;
 use tokio_postgres::Client;
 
+use crate::variant::Variant;
+
 /// The database that a new server has.
 pub const DEFAULT_DATABASE: &str = "postgres";
 /// A script's first tables lie in this many regions, so that its transactions span regions.
 const USER_REGIONS: u32 = 3;
+/// The nodes of the other variants of a cluster, where shortcuts and replicas matter only if there are several.
+const VARIANT_FOUNDERS: usize = 3;
 /// How long the end of a test waits for tasks that are still running.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(1);
 
@@ -83,12 +90,13 @@ impl Database<'_> {
     }
 
     /// Returns the connection string of the script's `session`th session. Sessions are spread round-robin over the
-    /// nodes.
+    /// nodes, unless one has no replicas.
     pub fn connection(&self, session: usize) -> String {
         let name = self.name;
         match self.instance {
             Instance::FlareDb(cluster) => {
-                let port = cluster.servers[session % cluster.servers.len()].settings.sql_listen.port();
+                let gateways = &cluster.servers[cluster.first_gateway..];
+                let port = gateways[session % gateways.len()].settings.sql_listen.port();
                 // The option makes the node check that each statement analyses to the same tree after deparsing.
                 format!("host=127.0.0.1 port={port} user=postgres dbname={name} options=-cdebug.check_deparser=on")
             }
@@ -110,6 +118,8 @@ pub fn block_on<T>(clients: impl Future<Output = T>) -> T {
 /// A FlareDB cluster whose nodes run inside the test process, with real sockets and files.
 pub struct EmbeddedCluster {
     servers: Vec<Arc<Server>>,
+    /// Sessions connect to the servers from this one on.
+    first_gateway: usize,
     runtime: Option<Runtime>,
     _ports: Vec<[Port; 3]>,
     _dir: TempDir,
@@ -117,6 +127,10 @@ pub struct EmbeddedCluster {
 
 impl EmbeddedCluster {
     fn start(nodes: usize) -> anyhow::Result<EmbeddedCluster> {
+        let variant = Variant::of_this_run();
+        let founders = if variant == Variant::Default { nodes } else { VARIANT_FOUNDERS };
+        let nodes = founders + usize::from(variant == Variant::NoReplicas);
+
         let dir = tempfile::Builder::new().prefix("flaredb-script-").tempdir()?;
         let ports: Vec<[Port; 3]> = (0..nodes).map(|_| std::array::from_fn(|_| Port::reserve())).collect();
         let runtime = server::process::runtime()?;
@@ -128,7 +142,7 @@ impl EmbeddedCluster {
                 listen: Some(grpc.address()),
                 sql_listen: Some(sql.address()),
                 http_listen: Some(http.address()),
-                join: Some(ports.iter().map(|[grpc, ..]| grpc.address()).collect()),
+                join: Some(ports[..founders].iter().map(|[grpc, ..]| grpc.address()).collect()),
                 insecure: Some(true),
                 memory: Some(Budget::default().shared_by(nodes)),
                 placement: PlacementOptions { user_regions: Some(USER_REGIONS), ..Default::default() },
@@ -139,9 +153,11 @@ impl EmbeddedCluster {
             servers.push(runtime.block_on(Server::open(settings))?);
         }
 
-        let starts = try_join_all(servers.iter().map(|server| server.start()));
-        runtime.block_on(async { tokio::time::timeout(READY_LIMIT, starts).await })??;
-        Ok(EmbeddedCluster { servers, runtime: Some(runtime), _ports: ports, _dir: dir })
+        let start = start_servers(&servers, founders, variant);
+        runtime.block_on(async { tokio::time::timeout(READY_LIMIT, start).await })??;
+
+        let first_gateway = if variant == Variant::NoReplicas { founders } else { 0 };
+        Ok(EmbeddedCluster { servers, first_gateway, runtime: Some(runtime), _ports: ports, _dir: dir })
     }
 
     /// Splits regions at the next storage ids, as those of a new cluster are split at its first ids.
@@ -156,6 +172,30 @@ impl EmbeddedCluster {
             Ok(())
         })
     }
+}
+
+/// Starts the first `founders` of the servers, and then makes the cluster one of `variant`.
+async fn start_servers(servers: &[Arc<Server>], founders: usize, variant: Variant) -> anyhow::Result<()> {
+    try_join_all(servers[..founders].iter().map(|server| server.start())).await?;
+
+    match variant {
+        Variant::Default => {}
+        Variant::NoShortcuts => {
+            // ALTER SYSTEM would show in the answers of some scripts.
+            for server in servers {
+                server.node.client().shortcuts().set_disabled(kv::ShortcutSet::ALL);
+            }
+        }
+        Variant::NoReplicas => {
+            // PD's schedulers would give the new node its share of the replicas.
+            let pd = servers[0].node.pd_client();
+            for scheduler in pd.schedulers(SchedulersRequest::default()).await?.schedulers {
+                pd.schedulers(SchedulersRequest { name: scheduler.name, enabled: false }).await?;
+            }
+            servers[founders].start().await?;
+        }
+    }
+    Ok(())
 }
 
 impl Drop for EmbeddedCluster {

@@ -9,6 +9,7 @@
 //! or `flaredb::psql::ddl::alter`.
 //!
 //! A script starts in a new database, unless `tests/scripts/own_cluster.txt` lists it: see [`shared_server`].
+//! `FLAREDB_SCRIPT_VARIANT` runs the scripts on another [variant](Variant) of the cluster.
 //! A script that is listed in `tests/known_failures.txt` must fail on FlareDB, so that the list cannot go stale.
 //! A script that runs a program of `$FLAREDB_POSTGRES_BIN`, such as pg_dump, is ignored unless that variable is set.
 
@@ -19,6 +20,7 @@ mod schedules;
 mod script;
 mod shared_server;
 mod slt;
+mod variant;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -32,6 +34,7 @@ use crate::{
     engine::{DEFAULT_DATABASE, Engine, Instance},
     script::{Script, Suite},
     shared_server::SharedServer,
+    variant::Variant,
 };
 
 /// The server measures its memory through this allocator.
@@ -52,7 +55,7 @@ fn main() {
     libtest_mimic::run(&arguments, trials(&arguments, engine)).exit();
 }
 
-/// Returns the tests. Each script is in exactly one of them.
+/// Returns the tests. Apart from the sample, each script is in exactly one of them.
 fn trials(arguments: &Arguments, engine: Engine) -> Vec<Trial> {
     // `--skip` may name any script of a batch. A matrix of races takes as long as a batch by itself.
     let uses_batches = engine == Engine::FlareDb && arguments.skip.is_empty();
@@ -81,6 +84,23 @@ fn trials(arguments: &Arguments, engine: Engine) -> Vec<Trial> {
         let trial = process_trial(arguments, script.test_name(engine), move || run_single(engine, &script));
         trials.push(trial.with_ignored_flag(is_ignored));
     }
+
+    if engine == Engine::FlareDb && Variant::of_this_run() == Variant::Default {
+        trials.extend(sample_trials());
+    }
+    trials
+}
+
+/// Returns a test for each script of the [sample](variant::SAMPLE) on each other variant of the cluster.
+fn sample_trials() -> Vec<Trial> {
+    let engine = Engine::FlareDb.name();
+    let mut trials = Vec::new();
+    for (variant, _) in Variant::OTHERS {
+        for script in variant::SAMPLE {
+            let run = move || run_in_child_process(&format!("{engine}::{script}"), Some(variant));
+            trials.push(Trial::test(format!("{engine}::{variant}::{script}"), run));
+        }
+    }
     trials
 }
 
@@ -93,7 +113,7 @@ fn process_trial(
     if arguments.exact {
         return Trial::test(name, run);
     }
-    Trial::test(name.clone(), move || run_in_child_process(&name))
+    Trial::test(name.clone(), move || run_in_child_process(&name, None))
 }
 
 fn run_single(engine: Engine, script: &Script) -> Result<(), Failed> {
@@ -122,7 +142,7 @@ fn run_batch(engine: Engine, scripts: &[Script]) -> Result<(), Failed> {
         let outcome = match &server {
             Some(server) => catch_unwind(AssertUnwindSafe(|| run_and_reset(server, script)))
                 .unwrap_or_else(|_| Err("it has panicked".into())),
-            None => run_in_child_process(&name),
+            None => run_in_child_process(&name, None),
         };
         if let Err(failure) = outcome {
             println!("{name} has failed: {}\n", failure.message().unwrap_or_default());
@@ -146,9 +166,12 @@ fn run_and_reset(server: &SharedServer, script: &Script) -> Result<(), Failed> {
 }
 
 /// Runs the test `name`. A process can have only one cluster, because the memory limit and the spill folder are
-/// process-wide.
-fn run_in_child_process(name: &str) -> Result<(), Failed> {
-    let output = Command::new(std::env::current_exe()?).args(["--exact", "--quiet", name]).output()?;
+/// process-wide. Without the name of a `variant`, it runs on that of this process.
+fn run_in_child_process(name: &str, variant: Option<&str>) -> Result<(), Failed> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["--exact", "--quiet", name]).envs(variant.map(|variant| (variant::VARIABLE, variant)));
+
+    let output = command.output()?;
     if output.status.success() {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use tests::{known_failures, postgres::REFERENCE_BIN, source};
 
 use crate::{
     engine::{Database, Engine, block_on},
-    psql, races, schedules, slt,
+    psql, races, schedules, slt, variant,
 };
 
 /// The maximum number of differences printed per file.
@@ -88,7 +88,12 @@ impl Script {
             }
         }
 
-        for (list, mut names) in [("known_failures.txt", failures), ("scripts/own_cluster.txt", own_cluster)] {
+        let lists = [
+            ("known_failures.txt", failures),
+            ("scripts/own_cluster.txt", own_cluster),
+            ("scripts/src/variant.rs", variant::SAMPLE.map(str::to_owned).to_vec()),
+        ];
+        for (list, mut names) in lists {
             names.retain(|name| scripts.iter().all(|script| script.name != *name));
             assert!(names.is_empty(), "tests/{list} names scripts that do not exist: {names:?}");
         }
