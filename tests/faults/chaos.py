@@ -1,8 +1,8 @@
-"""Workloads with history checks under kill -9, pauses, partitions, disk faults, wrong clocks and twins.
+"""Workloads with history checks under kill -9, pauses, partitions, disk faults, wrong clocks, twins and switches.
 
     ./dev faults chaos [--nodes 3] [--seconds 300]
         [--faults kill,pause,isolate,minority,mute,part,one_way,slow_link,lossy_link,kill_all,slow,stall,fill,
-                  unreadable,clock,all_clocks,twin]
+                  unreadable,clock,all_clocks,twin,shortcuts]
         [--only bank,register,append,glance,write-skew,unique,sequence,handoff] [--isolation LEVEL] [--round-trip MS]
         [--seed N] [--dir DIR]
 
@@ -34,6 +34,7 @@ from tests.faults.invariants import check_cluster, check_history
 from tests.faults.throughput import RECOVERY_SECONDS, Throughput
 from tests.harness.checks import Checks
 from tests.harness.servers import free_ports
+from tests.harness.tables import connect
 
 WORKLOADS = ["bank", "register", "append", "glance", "write-skew", "unique", "sequence", "handoff"]
 SESSIONS_PER_NODE = 2
@@ -53,6 +54,8 @@ FULL_DISK_PAUSE_SECONDS = 3
 SLOW_MS = 150
 # How wrong a wall clock is, in either direction: a minute, an hour or 40 days.
 CLOCK_SHIFT_SECONDS = (60, 3600, 40 * 86400)
+# The longest time between two switches of shortcuts, in seconds.
+SWITCH_SECONDS = 0.5
 # The fault-free time at the end, in which the workloads make their final reads.
 CALM_SECONDS = 5
 
@@ -140,6 +143,7 @@ def faults(cluster, throughput, options, checks):
     """Injects one fault after another until the time is up. Returns the count of each kind."""
     chance, happened, kinds = random.Random(options.seed), {}, list(options.faults)
     cluster.pauses = {}
+    cluster.switches = 0
     with psycopg.connect(
         host="127.0.0.1", port=cluster.sql[0], user="postgres", dbname="postgres", autocommit=True
     ) as session:
@@ -165,6 +169,8 @@ def faults(cluster, throughput, options, checks):
             if process.poll() is not None:
                 checks.holds(f"node {n + 1} goes on", False, f"it ended by itself: {process.returncode}")
                 cluster.restart(n)
+    if "shortcuts" in happened:
+        checks.holds("shortcuts were switched", cluster.switches > 0, f"{cluster.switches} times")
     for kind, pauses in sorted(cluster.pauses.items()):
         if kind != "fill":
             checks.say(f"       longest pause while a disk is bad ({kind}): {max(pauses):.2f} s")
@@ -329,6 +335,21 @@ def twin(cluster, chance, seconds):
             process.wait()
 
 
+def shortcuts(cluster, chance, seconds):
+    """Switches random shortcuts off and on. Half of the time, the last choice stays for the faults that follow."""
+    end = time.monotonic() + seconds
+    # A node may still be recovering from the previous fault.
+    with contextlib.suppress(psycopg.OperationalError), connect(cluster, chance.randrange(cluster.count)) as session:
+        names = [name for (name,) in session.execute("SELECT DISTINCT name FROM flaredb.shortcuts ORDER BY name")]
+        while time.monotonic() < end:
+            disabled = chance.sample(names, chance.randint(0, len(names)))
+            session.execute(f"ALTER SYSTEM SET flaredb.disabled_shortcuts = '{', '.join(disabled)}'")
+            cluster.switches += 1
+            time.sleep(chance.uniform(0, SWITCH_SECONDS))
+        if chance.random() < 0.5:
+            session.execute("ALTER SYSTEM RESET flaredb.disabled_shortcuts")
+
+
 def on_a_disk(kind, cluster, chance, harm):
     """Applies `harm` to the disk of PD's leader or of a random node, and records the longest write pause seen through
     another node.
@@ -360,6 +381,7 @@ FAULTS = {
         (clock, 1),
         (all_clocks, 1),
         (twin, 1),
+        (shortcuts, 3),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the reads that the row cache answers without a request. The simulator covers followers and faults.
 
 use super::*;
-use crate::{CommitOptions, SpanOptions, Txn};
+use crate::{CommitOptions, Shortcut, ShortcutSet, SpanOptions, Txn};
 
 const KEY_A: Bytes = Bytes::from_static(b"a");
 const KEY_B: Bytes = Bytes::from_static(b"b");
@@ -68,4 +68,21 @@ async fn a_pause_of_the_machine_ends_the_lease_on_the_safe_point() {
     local.pd.clock.note_pause();
     let outcome = reader.get(&KEY_B).await;
     assert!(matches!(outcome, Err(crate::Error::SnapshotTooOld { .. })), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn a_row_cache_that_is_switched_off_answers_nothing_and_starts_afresh() {
+    let local = start_cached_store().await;
+    local.client.shortcuts().set_disabled(ShortcutSet::from_iter([Shortcut::RowCache]));
+    let txn = local.client.begin().await.unwrap();
+    assert_eq!((txn.get_cached(&[KEY_A]), scanned_keys(&txn)), (None, None));
+
+    txn.put(KEY_A, KEY_C).unwrap();
+    txn.commit(CommitOptions::default()).await.unwrap();
+    let txn = local.client.begin().await.unwrap();
+    assert_eq!((txn.get(&KEY_A).await, local.service.row_cache_bytes()), (Ok(Some(KEY_C)), 0));
+
+    local.client.shortcuts().set_disabled(ShortcutSet::default());
+    txn.get(&KEY_B).await.unwrap();
+    assert_eq!(txn.get_cached(&[KEY_A]), Some(vec![Some(KEY_C)]));
 }

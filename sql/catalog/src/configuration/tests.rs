@@ -68,3 +68,9 @@ fn concurrent_changes_merge_unless_they_meet() {
         assert!(!merges || change.edited == with(&newest, &[ours]), "{ours:?} {theirs:?}");
     }
 }
+
+#[test]
+fn a_stored_shortcut_of_another_release_is_ignored() {
+    assert_eq!(shortcuts::parse_stored("guess, read_lease"), kv::ShortcutSet::from_iter([kv::Shortcut::ReadLease]));
+    assert_eq!(shortcuts::parse_stored("all"), kv::ShortcutSet::ALL);
+}

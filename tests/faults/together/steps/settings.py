@@ -6,6 +6,7 @@ from tests.faults.together.step import step
 
 # Settings for ALTER SYSTEM, each with a value, and the services that this value stops.
 OF_CLUSTER = {
+    "flaredb.disabled_shortcuts": ("'all'", ()),
     "flaredb.down_after": ("'20min'", ()),
     "flaredb.gc_retention": ("'1h'", {"garbage_collection"}),
     "flaredb.max_slot_keep_time": ("'2h'", ()),

@@ -199,7 +199,7 @@ async fn the_retention_is_kept_through_an_upgrade() {
     assert_eq!(retention_of_pd(&client).await, "7 days");
     rows(&client, "ALTER SYSTEM SET flaredb.gc_retention = '8days'").await;
     // A node of the previous release would ignore these.
-    for assignment in ["gc_retention = '30days'", "down_after = '1h'"] {
+    for assignment in ["gc_retention = '30days'", "down_after = '1h'", "disabled_shortcuts = 'all'"] {
         assert_eq!(refusal(&client, &format!("ALTER SYSTEM SET flaredb.{assignment}")).await, "55000", "{assignment}");
     }
 
