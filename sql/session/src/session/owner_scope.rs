@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use catalog::{access::denied, error::SqlResult};
 
-use super::{Session, settings::Values};
+use super::{Session, settings::Values, state::replication::ApplyRole};
 
 /// Maintenance fixes the search path, so that its caller cannot choose what the names in the owner's functions mean.
 const MAINTENANCE_PATH: &str = "search_path=pg_catalog, pg_temp";
@@ -35,29 +35,20 @@ struct Restriction {
     portal_names: Vec<String>,
 }
 
-/// As whom the worker of a subscription runs the code of a table: the option `run_as_owner`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ApplyRole {
-    /// The owner of each table.
-    TableOwner,
-    /// The owner of the subscription.
-    SubscriptionOwner,
-}
-
 impl Session {
     /// Makes this session the worker of a subscription. `settings` become its initial values, so RESET keeps them.
     pub fn become_worker(&mut self, apply_role: ApplyRole, settings: &[(&str, &str)]) -> SqlResult<()> {
         for (name, value) in settings {
             self.settings_editor().apply_setting(name, Some(value), false)?;
         }
-        self.settings.save_reset_values(BTreeMap::new());
-        self.transaction.routines.apply_role = Some(apply_role);
+        self.state.settings.save_reset_values(BTreeMap::new());
+        self.state.replication.apply_role = Some(apply_role);
         Ok(())
     }
 
     /// Returns whether this session is a worker that runs the code of each table as its owner.
     pub fn applies_as_table_owners(&self) -> bool {
-        self.transaction.routines.apply_role == Some(ApplyRole::TableOwner)
+        self.state.replication.apply_role == Some(ApplyRole::TableOwner)
     }
 
     /// Makes a worker act as `owner`. Fails with 42501 unless the subscription's owner may SET ROLE to that role. In
@@ -65,7 +56,7 @@ impl Session {
     pub fn enter_apply_scope(&mut self, owner: u32) -> SqlResult<OwnerScope> {
         let catalog = self.snapshot();
         let worker = self.backend.role;
-        let unrestricted = OwnerScope { frame_depth: self.settings.frame_depth(), restriction: None };
+        let unrestricted = OwnerScope { frame_depth: self.state.settings.frame_depth(), restriction: None };
         if !self.applies_as_table_owners() || (owner == worker && catalog.user() == worker) {
             return Ok(unrestricted);
         }
@@ -74,7 +65,7 @@ impl Session {
             let [worker, owner] = [worker, owner].map(|role| catalog.roles().name_of(role));
             return Err(denied(format!("role \"{worker}\" cannot SET ROLE to \"{owner}\"")));
         }
-        if catalog.can_set_role(owner, worker) && !self.settings.is_security_restricted() {
+        if catalog.can_set_role(owner, worker) && !self.state.settings.is_security_restricted() {
             self.settings_editor().enter_function_frame(&[], Some(owner))?;
             return Ok(unrestricted);
         }
@@ -100,10 +91,10 @@ impl Session {
     pub(crate) fn leave_maintenance_scope(&mut self, maintenance: MaintenanceScope) -> SqlResult<()> {
         // An error may have rolled the transaction back, and with it settings from before the scope.
         let is_rolled_back = maintenance.is_in_transaction && !self.has_open_transaction();
-        let rolled_back_values = is_rolled_back.then(|| self.settings.values());
+        let rolled_back_values = is_rolled_back.then(|| self.state.settings.values());
         self.leave_owner_scope(maintenance.scope);
         if let Some(values) = rolled_back_values {
-            let changes = self.settings.restore(&values);
+            let changes = self.state.settings.restore(&values);
             self.outbox.add_parameter_changes(changes);
         }
 
@@ -116,8 +107,8 @@ impl Session {
     /// Makes the session act as `role`, for a deferred trigger that this role has queued. Fails with 42501 if SET
     /// CONSTRAINTS in another role's maintenance scope fires it, since that role would choose its settings.
     pub(crate) fn enter_deferred_trigger_scope(&mut self, role: u32) -> SqlResult<OwnerScope> {
-        let frame_depth = self.settings.frame_depth();
-        if !self.settings.trigger_needs_role_switch(role) {
+        let frame_depth = self.state.settings.frame_depth();
+        if !self.state.settings.trigger_needs_role_switch(role) {
             return Ok(OwnerScope { frame_depth, restriction: None });
         }
 
@@ -130,45 +121,45 @@ impl Session {
             return Ok(scope);
         }
 
-        self.settings.check_not_security_restricted("fire deferred trigger")?;
+        self.state.settings.check_not_security_restricted("fire deferred trigger")?;
         self.settings_editor().enter_function_frame(&[], Some(role))?;
         Ok(OwnerScope { frame_depth, restriction: None })
     }
 
     fn enter_restricted_scope(&mut self, owner: u32, settings: &[String]) -> SqlResult<OwnerScope> {
         let frame_depth = self.settings_editor().enter_function_frame(settings, Some(owner))?;
-        self.settings.mark_security_restricted();
+        self.state.settings.mark_security_restricted();
 
         // The values are taken within the frame. While they are shared, a change would have to copy them all.
-        let values = self.settings.values();
-        let changed = self.transaction.as_open_mut().and_then(|open| open.settings.as_ref());
+        let values = self.state.settings.values();
+        let changed = self.state.transaction.as_open_mut().and_then(|open| open.settings.as_ref());
         let values_after_commit = changed.map(|changed| changed.committed.clone());
-        let portal_names = Vec::from_iter(self.portals.iter().map(|(name, _)| name.clone()));
+        let portal_names = Vec::from_iter(self.state.portals.iter().map(|(name, _)| name.clone()));
         Ok(OwnerScope { frame_depth, restriction: Some(Restriction { values, values_after_commit, portal_names }) })
     }
 
     /// Gives the session its own role back, and undoes what the owner's code has done to it. Call it after an error too.
     pub fn leave_owner_scope(&mut self, scope: OwnerScope) {
         if let Some(restriction) = scope.restriction {
-            self.settings.leave_function_frames(scope.frame_depth + 1);
+            self.state.settings.leave_function_frames(scope.frame_depth + 1);
             self.undo_changes_since(restriction);
         }
-        self.settings.leave_function_frames(scope.frame_depth);
+        self.state.settings.leave_function_frames(scope.frame_depth);
     }
 
     fn undo_changes_since(&mut self, Restriction { values, values_after_commit, portal_names }: Restriction) {
-        let changes = self.settings.restore(&values);
+        let changes = self.state.settings.restore(&values);
         self.outbox.add_parameter_changes(changes);
-        self.transaction.update_timeout_timer(&self.settings, &self.gateway, &self.backend);
+        self.state.transaction.update_timeout_timer(&self.state.settings, &self.gateway, &self.backend);
 
-        if let Some(changed) = self.transaction.as_open_mut().and_then(|open| open.settings.as_mut()) {
+        if let Some(changed) = self.state.transaction.as_open_mut().and_then(|open| open.settings.as_mut()) {
             changed.committed = values_after_commit.unwrap_or_else(|| changed.rolled_back.clone());
         }
-        self.portals.retain_named(&portal_names);
+        self.state.portals.retain_named(&portal_names);
     }
 
     fn deferred_event_count(&mut self) -> usize {
-        self.transaction.as_open_mut().map_or(0, |open| open.deferred.lock().count())
+        self.state.transaction.as_open_mut().map_or(0, |open| open.deferred.lock().count())
     }
 }
 

@@ -1,15 +1,71 @@
-//! The combinations in which the parts of a session are borrowed. Making one only copies references. The methods of
+//! A session, and the combinations in which its parts are borrowed. Making one only copies references. The methods of
 //! each type are in the modules of their subjects.
 
 use std::sync::Arc;
 
 use catalog::{CatalogSnapshot, LeasedCatalog, error::SqlResult};
 use gateway::{Gateway, backend::Backend, cancel::StatementGuard};
-use kv::Instant;
 
 use super::{
-    NameResolution, Outbox, Portals, PreparedStatements, Session, Settings, SqlNode,
-    transaction::{OpenTransaction, Transaction},
+    SqlNode,
+    copy::state::CopyIn,
+    protocol::request::ClientRequestInProgress,
+    settings::Settings,
+    state::{
+        SessionState,
+        names::NameResolution,
+        outbox::Outbox,
+        portals::Portals,
+        prepared_statement::{PreparedStatement, PreparedStatements},
+        replication::ReplicationState,
+        statement::StatementState,
+        transaction::{OpenTransaction, Transaction},
+    },
+};
+
+/// One connection's session. Not shared: the protocol feeds it one message after another.
+///
+/// The future that owns it must run in a [`gateway::thread::SessionThread`]. [`crate::LocalSession`] does that for each
+/// call.
+pub struct Session {
+    // The handles of the node.
+    pub(super) node: Arc<SqlNode>,
+    pub(super) gateway: Arc<Gateway>,
+    pub(super) catalog: Arc<LeasedCatalog>,
+    pub(super) backend: Arc<Backend>,
+
+    pub(super) state: SessionState,
+
+    // The client's message, and what is left of it.
+    pub(super) request_in_progress: ClientRequestInProgress,
+    pub(super) statement: StatementState,
+    pub(super) copy_in: Option<Box<CopyIn>>,
+    pub(super) outbox: Outbox,
+    /// The last statement of a Query message that has completed, kept for [`Session::take_finished_statement`].
+    pub(super) finished: Option<Arc<PreparedStatement>>,
+}
+
+// The explicit impl saves compile time, like those of `SqlNode`.
+#[expect(unsafe_code)]
+const _: () = {
+    fn _assert_fields_are_send(value: &mut Session) -> impl Send {
+        let Session {
+            node,
+            gateway,
+            catalog,
+            backend,
+            state,
+            request_in_progress,
+            statement,
+            copy_in,
+            outbox,
+            finished,
+        } = value;
+        (node, gateway, catalog, backend, state, request_in_progress, statement, copy_in, outbox, finished)
+    }
+
+    // SAFETY: `_assert_fields_are_send` compiles only if it names every field, and each is `Send`.
+    unsafe impl Send for Session {}
 };
 
 /// Writes a session's lines to the server's log.
@@ -29,7 +85,7 @@ pub struct SessionView<'a> {
     pub(super) settings: &'a Settings,
     pub(super) transaction: &'a Transaction,
     pub(super) name_resolution: &'a NameResolution,
-    pub(super) deadline: Option<Instant>,
+    pub(super) statement: &'a StatementState,
 }
 
 /// Reads, writes and locks in a session's transaction. It cannot change a setting, reach a portal or run the executor.
@@ -41,7 +97,8 @@ pub struct TransactionAccess<'a> {
     pub(super) transaction: &'a mut Transaction,
     pub(super) name_resolution: &'a mut NameResolution,
     pub(super) outbox: &'a mut Outbox,
-    pub(super) deadline: Option<Instant>,
+    pub(super) replication: &'a mut ReplicationState,
+    pub(super) statement: &'a mut StatementState,
 }
 
 /// Changes a session's settings: checks the privileges, lets the transaction save the old values for a rollback, and
@@ -54,7 +111,8 @@ pub struct SettingsEditor<'a> {
     pub(super) transaction: &'a mut Transaction,
     pub(super) name_resolution: &'a mut NameResolution,
     pub(super) outbox: &'a mut Outbox,
-    pub(super) deadline: Option<Instant>,
+    pub(super) replication: &'a mut ReplicationState,
+    pub(super) statement: &'a mut StatementState,
 }
 
 /// Plans a session's statements, and replans them after a change of the catalog. It runs none of them.
@@ -68,63 +126,26 @@ pub(super) struct StatementPreparer<'a> {
 impl Session {
     /// Returns the session's log.
     pub fn log(&self) -> SessionLog<'_> {
-        let Session { gateway, backend, settings, prepared_statements: statements, portals, .. } = self;
-        SessionLog { gateway, backend, settings, prepared_statements: statements, portals }
+        let SessionState { settings, prepared_statements, portals, .. } = &self.state;
+        SessionLog { gateway: &self.gateway, backend: &self.backend, settings, prepared_statements, portals }
     }
 
     /// Returns what the session's statements see.
     pub fn view(&self) -> SessionView<'_> {
-        let Session {
-            gateway,
-            catalog,
-            backend,
-            settings,
-            transaction,
-            name_resolution,
-            statement_deadline: deadline,
-            ..
-        } = self;
-        SessionView { gateway, catalog, backend, settings, transaction, name_resolution, deadline: *deadline }
+        let Session { gateway, catalog, backend, state, statement, .. } = self;
+        let SessionState { settings, transaction, name_resolution, .. } = state;
+        SessionView { gateway, catalog, backend, settings, transaction, name_resolution, statement }
     }
 
     /// Returns the access to the session's transaction, which need not be open yet.
     pub fn transaction(&mut self) -> TransactionAccess<'_> {
-        let Session {
-            gateway,
-            catalog,
-            backend,
-            settings,
-            transaction,
-            name_resolution,
-            outbox,
-            statement_deadline: deadline,
-            ..
-        } = self;
-        TransactionAccess {
-            gateway,
-            catalog,
-            backend,
-            settings,
-            transaction,
-            name_resolution,
-            outbox,
-            deadline: *deadline,
-        }
+        self.preparer().access
     }
 
     /// Returns the editor of the session's settings.
     pub fn settings_editor(&mut self) -> SettingsEditor<'_> {
-        let Session {
-            gateway,
-            catalog,
-            backend,
-            settings,
-            transaction,
-            name_resolution,
-            outbox,
-            statement_deadline: deadline,
-            ..
-        } = self;
+        let Session { gateway, catalog, backend, state, statement, outbox, .. } = self;
+        let SessionState { settings, transaction, name_resolution, replication, .. } = state;
         SettingsEditor {
             gateway,
             catalog,
@@ -132,22 +153,28 @@ impl Session {
             settings,
             transaction,
             name_resolution,
+            replication,
+            statement,
             outbox,
-            deadline: *deadline,
         }
     }
 
+    #[inline]
     pub(super) fn preparer(&mut self) -> StatementPreparer<'_> {
-        let Session { gateway, catalog, backend, settings, transaction, name_resolution, outbox, .. } = self;
-        let deadline = self.statement_deadline;
-        let access =
-            TransactionAccess { gateway, catalog, backend, settings, transaction, name_resolution, outbox, deadline };
-        StatementPreparer {
-            access,
-            node: &self.node,
-            statements: &mut self.prepared_statements,
-            portals: &self.portals,
-        }
+        let Session { node, gateway, catalog, backend, state, statement, outbox, .. } = self;
+        let SessionState { settings, transaction, name_resolution, replication, .. } = state;
+        let access = TransactionAccess {
+            gateway,
+            catalog,
+            backend,
+            settings,
+            transaction,
+            name_resolution,
+            replication,
+            statement,
+            outbox,
+        };
+        StatementPreparer { access, node, statements: &mut state.prepared_statements, portals: &state.portals }
     }
 
     /// Short for [`SessionView::snapshot`].
@@ -162,7 +189,7 @@ impl Session {
 
     /// Short for [`TransactionAccess::open_if_idle`].
     pub(super) fn open_transaction_if_idle(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
-        self.transaction.begin_if_idle(explicit, &self.settings, &self.gateway, &self.backend)
+        self.state.transaction.begin_if_idle(explicit, &self.state.settings, &self.gateway, &self.backend)
     }
 
     /// Short for [`TransactionAccess::get_or_begin_transaction`].
@@ -170,13 +197,28 @@ impl Session {
         let is_explicit = false;
         self.open_transaction_if_idle(is_explicit)
     }
+
+    /// Returns the SQL service of the session's node.
+    pub fn node(&self) -> &Arc<SqlNode> {
+        &self.node
+    }
+
+    /// Returns the state that the sessions of this node share.
+    pub fn gateway(&self) -> &Arc<Gateway> {
+        &self.gateway
+    }
+
+    /// Returns the part of the session's state that other sessions can access.
+    pub fn backend(&self) -> &Arc<Backend> {
+        &self.backend
+    }
 }
 
 impl TransactionAccess<'_> {
     pub(super) fn view(&self) -> SessionView<'_> {
-        let TransactionAccess { gateway, catalog, backend, settings, transaction, name_resolution, deadline, .. } =
+        let TransactionAccess { gateway, catalog, backend, settings, transaction, name_resolution, statement, .. } =
             self;
-        SessionView { gateway, catalog, backend, settings, transaction, name_resolution, deadline: *deadline }
+        SessionView { gateway, catalog, backend, settings, transaction, name_resolution, statement }
     }
 
     pub(super) fn snapshot(&self) -> Arc<CatalogSnapshot> {
@@ -190,13 +232,22 @@ impl TransactionAccess<'_> {
 
 impl SettingsEditor<'_> {
     pub(super) fn view(&self) -> SessionView<'_> {
-        let SettingsEditor { gateway, catalog, backend, settings, transaction, name_resolution, deadline, .. } = self;
-        SessionView { gateway, catalog, backend, settings, transaction, name_resolution, deadline: *deadline }
+        let SettingsEditor { gateway, catalog, backend, settings, transaction, name_resolution, statement, .. } = self;
+        SessionView { gateway, catalog, backend, settings, transaction, name_resolution, statement }
     }
 
     pub(super) fn transaction(&mut self) -> TransactionAccess<'_> {
-        let SettingsEditor { gateway, catalog, backend, settings, transaction, name_resolution, outbox, deadline } =
-            self;
+        let SettingsEditor {
+            gateway,
+            catalog,
+            backend,
+            settings,
+            transaction,
+            name_resolution,
+            replication,
+            statement,
+            outbox,
+        } = self;
         TransactionAccess {
             gateway,
             catalog,
@@ -204,8 +255,9 @@ impl SettingsEditor<'_> {
             settings,
             transaction,
             name_resolution,
+            replication,
+            statement,
             outbox,
-            deadline: *deadline,
         }
     }
 

@@ -1,7 +1,7 @@
 //! What a session's statements see: the catalog with the session's user, search path and temporary tables, and the
 //! settings and time of the transaction.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use analyzer::ddl::CreateTable;
 use catalog::{
@@ -10,56 +10,20 @@ use catalog::{
     name::{INFORMATION_SCHEMA, PG_CATALOG, RelationName},
     role::acl,
     snapshot::{SearchPathAndRole, SessionRoles},
-    temporary::layer::TemporaryLayer,
     types::{Datum, FormatSettings, PgType, values},
 };
 use gateway::cancel::StatementGuard;
-use parking_lot::Mutex;
 use table::write::Target;
 
-use super::{SessionView, functions::TRANSACTION_MODE_SETTINGS, settings::Settings, transaction::TransactionState};
+use super::{
+    SessionView,
+    settings::{Settings, definitions::TRANSACTION_MODE_SETTINGS},
+    state::{names::CachedSessionCatalog, transaction::TransactionState},
+};
 
 /// Maximum number of catalog snapshots that a session caches, one for each combination of user and search path. A
 /// session switches between a few through SET ROLE, SECURITY DEFINER and functions' SET clauses.
 const MAX_CACHED_CATALOG_VIEWS: usize = 4;
-
-/// The state of name resolution, beside the search path and the user in the settings.
-#[derive(Default)]
-pub(crate) struct NameResolution {
-    /// The cached views of the catalog, one for each user and search path, the most recently used first.
-    cached_session_catalogs: Mutex<Vec<CachedSessionCatalog>>,
-    /// Whether the session has created temporary objects.
-    pub has_temporary: bool,
-    /// The committed temporary objects that only this session knows.
-    pub temporary_layer: TemporaryLayer,
-    /// Counts the changes that affect name resolution: of the schema, the search path or the user.
-    pub schema_changes: u64,
-    /// The last view of the catalog that a read-only transaction has examined, and whether its role may read older rows
-    /// of all that it can reach.
-    pub older_rows_verdict: Option<(Weak<CatalogSnapshot>, bool)>,
-}
-
-impl NameResolution {
-    /// Returns `base`, the newest snapshot of the session's database, with the session's temporary objects.
-    pub(crate) fn committed_catalog(&self, base: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        let catalog = self.temporary_layer.over(base);
-        if catalog.is_layered() {
-            catalog::user_types::learn_temporary(Some(&*catalog));
-        }
-        catalog
-    }
-}
-
-struct CachedSessionCatalog {
-    base_catalog: Arc<CatalogSnapshot>,
-    search_path: Arc<[String]>,
-    session_state_cache_key: (SessionRoles, bool, Option<u64>),
-    session_catalog: Arc<CatalogSnapshot>,
-    /// The effective search path: those schemas of the `search_path` setting that exist and that the user may use.
-    effective_search_path: Arc<[String]>,
-    /// The cached session state for evaluating expressions, and the `Settings::generation` that it was built at.
-    session_snapshot: Option<(u64, Arc<pg::SessionSnapshot>)>,
-}
 
 impl SessionView<'_> {
     /// The schema of the session's temporary tables.
@@ -248,7 +212,7 @@ impl SessionView<'_> {
     pub(crate) fn transaction_start_us(&self) -> i64 {
         match &self.transaction.state {
             TransactionState::Open(open) => open.now_us,
-            _ => self.transaction.message_us.unwrap_or_else(|| super::host::clock::now_us(&self.settings.format)),
+            _ => self.transaction.message_us.unwrap_or_else(|| self.settings.now_us()),
         }
     }
 
@@ -261,7 +225,7 @@ impl SessionView<'_> {
     pub fn guard(&self) -> StatementGuard {
         let cancel = self.backend.cancel.clone();
         let clock = Arc::clone(&self.gateway.config().clock);
-        StatementGuard { cancel, clock, deadline: self.deadline }
+        StatementGuard { cancel, clock, deadline: self.statement.deadline }
     }
 
     /// Returns a copy of the settings as SHOW reports them, including the current transaction's modes.

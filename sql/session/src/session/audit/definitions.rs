@@ -12,17 +12,8 @@ use pg::{
 };
 use system::object_address::identify;
 
-use super::entry::Entry;
+use super::{entry::Entry, trail::CatalogChange};
 use crate::session::utility::event_triggers::{named_in_drop, written_ids};
-
-/// What the steps of one command have done to the catalog.
-pub(super) struct CatalogChange {
-    /// The catalog on which the first step has worked, under its locks.
-    before: Arc<CatalogSnapshot>,
-    after: Arc<CatalogSnapshot>,
-    /// As [`ExecutedCommand::written`].
-    written: Vec<u32>,
-}
 
 impl CatalogChange {
     /// Returns the `earlier` change together with a step that has made `pending` from the catalog `before`.

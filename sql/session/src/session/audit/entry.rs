@@ -1,9 +1,7 @@
 //! What one line of the audit log says about a statement.
 
-use catalog::access::Securable;
+use catalog::{access::Securable, configuration::audit::AuditClass};
 use pg::parsed::qualified_name;
-
-use crate::session::settings::audit_settings::AuditClass;
 
 /// pgaudit's tag for a command that it cannot name.
 pub(super) const UNKNOWN_COMMAND: &str = "???";

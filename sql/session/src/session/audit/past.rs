@@ -7,14 +7,17 @@ use std::collections::BTreeSet;
 use catalog::{
     CatalogSnapshot, Roles,
     access::Securable,
-    configuration::Configuration,
+    configuration::{
+        Configuration,
+        audit::{CLASSES_SETTING, union_of_classes},
+    },
     role::{SettingDefault, acl::Privileges},
 };
 use pg::settings::parse_bool;
 
 use crate::session::settings::{
     Settings,
-    audit_settings::{AUDIT_ROLE_SETTING, AuditSettings, CLASSES_SETTING, is_audit_setting, union_of_classes},
+    audit_settings::{AUDIT_ROLE_SETTING, AuditSettings, is_audit_setting},
 };
 
 const RELATIONS_SETTING: &str = "pgaudit.log_relation";

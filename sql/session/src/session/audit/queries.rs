@@ -1,24 +1,22 @@
 //! Logs queries, writes and the calls of functions, before they run.
 
-use catalog::{Table, TableDescriptor, error::SqlResult, role::acl, types::text};
+use catalog::{Table, TableDescriptor, configuration::audit::AuditClass, error::SqlResult, role::acl, types::text};
 use executor::plan_cache::{CachedPlan, CachedQuery};
 use pg::Operation;
 
 use super::{
-    AuditAs, Parameters,
     entry::Entry,
     foreign_keys::accesses_by_keys,
+    lines::Parameters,
     relations::{RelationAccess, descendant_entries, function_entry, relation_entries},
+    trail::AuditAs,
 };
 use crate::{
     plan::PlanKind,
     session::{
         Session,
-        protocol::portal::Portal,
-        settings::{
-            Settings,
-            audit_settings::{AuditClass, AuditSettings},
-        },
+        settings::{Settings, audit_settings::AuditSettings},
+        state::portal::Portal,
     },
 };
 
@@ -57,8 +55,8 @@ impl Session {
     /// Logs the query or write of a portal whose plan is current. Like the following methods, fails with 58030 if a
     /// line cannot be stored.
     pub(in crate::session) fn audit_portal(&mut self, portal: &Portal) -> SqlResult<()> {
-        let parameters = parameters_of(portal, self.audit_settings(), &self.settings);
-        let (mut copy_entry, copy_text) = self.audit.take_copy().unzip();
+        let parameters = parameters_of(portal, self.audit_settings(), &self.state.settings);
+        let (mut copy_entry, copy_text) = self.state.audit.take_copy().unzip();
         let sql = copy_text.as_deref().unwrap_or(portal.prepared.sql.as_str());
 
         let statement = match &portal.plan.kind {
@@ -107,7 +105,7 @@ impl Session {
 
         let accesses = Vec::from_iter(plan.plan.inlined_mentions.iter().cloned().map(RelationAccess));
         if let Some(first) = accesses.first() {
-            entries.extend(relation_entries(first.entry(), &accesses, &catalog, &self.settings));
+            entries.extend(relation_entries(first.entry(), &accesses, &catalog, &self.state.settings));
         }
         self.write_entries(entries, query.text(), &Parameters::Variables)
     }
@@ -116,7 +114,7 @@ impl Session {
     pub(in crate::session) fn audit_copy_from(&mut self, table: &TableDescriptor, columns: &[String]) -> SqlResult<()> {
         let positions = Vec::from_iter(columns.iter().filter_map(|name| table.position(name)));
         let access = RelationAccess::of_columns(table, acl::INSERT, &positions);
-        let (own, sql) = self.audit.take_copy().unwrap_or_else(|| (access.entry(), String::new()));
+        let (own, sql) = self.state.audit.take_copy().unwrap_or_else(|| (access.entry(), String::new()));
         self.audit_access(own, access, &sql, &Parameters::Values(Vec::new()))
     }
 
@@ -136,16 +134,16 @@ impl Session {
             Operation::Truncate => acl::TRUNCATE,
         };
         let access = RelationAccess::of_rows(table.id, privilege);
-        let entries = relation_entries(access.entry(), &[access], &self.snapshot(), &self.settings);
-        self.audit.begin_message();
-        self.audit.begin_statement();
+        let entries = relation_entries(access.entry(), &[access], &self.snapshot(), &self.state.settings);
+        self.state.audit.begin_message();
+        self.state.audit.begin_statement();
         self.write_entries(entries, APPLIED_CHANGES, &Parameters::Variables)
     }
 
     /// Logs the call of a function, unless the client's statement has a line for it already. That finds the calls which
     /// no query names, such as those of constraints and of PL/pgSQL's expressions.
     pub(in crate::session) fn audit_call(&mut self, function: u32) -> SqlResult<()> {
-        if !self.audit_settings().logs(AuditClass::Function) || !self.audit.note_function(function) {
+        if !self.audit_settings().logs(AuditClass::Function) || !self.state.audit.note_function(function) {
             return Ok(());
         }
         let entries = Vec::from_iter(function_entry(function, &self.snapshot()));
@@ -166,7 +164,7 @@ impl Session {
         let mut accesses = Vec::from_iter(statement.mentions.iter().cloned().map(RelationAccess));
 
         // The write that fills a new table or a materialized view is a part of its DDL, and only its query is logged.
-        let fill = self.audit.take_fill(&accesses);
+        let fill = self.state.audit.take_fill(&accesses);
         if let Some((table, _)) = &fill {
             accesses.retain(|access| access.oid() != *table);
             own = Some(Entry::new(AuditClass::Read, "SELECT"));
@@ -175,11 +173,12 @@ impl Session {
 
         let mut entries = Vec::new();
         if own.is_some() || !accesses.is_empty() {
-            entries = relation_entries(own.unwrap_or_else(|| own_entry(query)), &accesses, &catalog, &self.settings);
+            entries =
+                relation_entries(own.unwrap_or_else(|| own_entry(query)), &accesses, &catalog, &self.state.settings);
         }
         if audit.logs(AuditClass::Function) {
             for function in statement.function_oids() {
-                self.audit.note_function(*function);
+                self.state.audit.note_function(*function);
                 entries.extend(function_entry(*function, &catalog));
             }
         }
@@ -196,7 +195,7 @@ impl Session {
         sql: &str,
         parameters: &Parameters,
     ) -> SqlResult<()> {
-        let entries = relation_entries(own, std::slice::from_ref(&access), &self.snapshot(), &self.settings);
+        let entries = relation_entries(own, std::slice::from_ref(&access), &self.snapshot(), &self.state.settings);
         self.write_entries(entries, sql, parameters)?;
         self.audit_foreign_keys(&access, sql, parameters)
     }
@@ -209,7 +208,7 @@ impl Session {
 
         let catalog = self.snapshot();
         for by_key in accesses_by_keys(access, &catalog) {
-            let entries = relation_entries(by_key.entry(), &[by_key], &catalog, &self.settings);
+            let entries = relation_entries(by_key.entry(), &[by_key], &catalog, &self.state.settings);
             self.write_entries(entries, sql, parameters)?;
         }
         Ok(())

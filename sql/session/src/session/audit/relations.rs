@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     access::{Class, Securable},
+    configuration::audit::AuditClass,
     role::{
         acl::{self, Acl},
         protection::Protection,
@@ -22,7 +23,7 @@ use super::{
 };
 use crate::{
     keyplan::{KeyPlan, ModifyPlan},
-    session::settings::{Settings, audit_settings::AuditClass},
+    session::settings::Settings,
 };
 
 /// The number that stands for all columns of a row.

@@ -3,23 +3,23 @@
 use std::sync::Arc;
 
 use analyzer::ddl::{Ddl, RelationName, Utility};
-use catalog::{CatalogSnapshot, error::SqlResult};
+use catalog::{CatalogSnapshot, configuration::audit::AuditClass, error::SqlResult};
 use ddl::{PendingDdl, table::truncate};
 use pg::{ParsedStatement, ast::Node};
 
 use super::{
-    Parameters, RunningCommand,
     commands::AuditedCommand,
-    definitions::{CatalogChange, definition_entries},
+    definitions::definition_entries,
     entry::Entry,
+    lines::Parameters,
     relations::truncation_entries,
+    trail::{CatalogChange, RunningCommand},
 };
 use crate::{
     plan::PlanKind,
     session::{
         Session,
-        protocol::portal::{Portal, RunningStatement},
-        settings::audit_settings::AuditClass,
+        state::portal::{Portal, RunningStatement},
     },
 };
 
@@ -53,16 +53,16 @@ impl Session {
             }
         }
 
-        let depth = self.audit.commands.len();
-        self.audit.commands.push(running_command);
+        let depth = self.state.audit.commands.len();
+        self.state.audit.commands.push(running_command);
         let result = self.run_utility_with_event_triggers(portal, single).await;
-        self.audit.commands.truncate(depth + 1);
-        let change = self.audit.commands.pop().and_then(|finished| finished.change);
+        self.state.audit.commands.truncate(depth + 1);
+        let change = self.state.audit.commands.pop().and_then(|finished| finished.change);
         let running = result?;
 
         let entries = match command {
             AuditedCommand { entry, .. } if !entry.class.is_logged_afterwards() => Vec::new(),
-            AuditedCommand { entry, .. } if !self.settings.parsed.log.audit.logs(entry.class) => Vec::new(),
+            AuditedCommand { entry, .. } if !self.state.settings.parsed.log.audit.logs(entry.class) => Vec::new(),
             AuditedCommand { entry, parsed: Some(parsed), definition: Some(definition) } => {
                 definition_entries(entry, &parsed, definition, change, self.snapshot())
             }
@@ -82,7 +82,7 @@ impl Session {
 
     /// Notes a step of the running command that has made `pending` from the catalog `before`.
     pub(in crate::session) fn audit_schema_change(&mut self, before: &Arc<CatalogSnapshot>, pending: &PendingDdl) {
-        if let Some(command) = self.audit.commands.last_mut() {
+        if let Some(command) = self.state.audit.commands.last_mut() {
             command.change = Some(CatalogChange::with_step(command.change.take(), before, pending));
         }
     }
@@ -90,7 +90,7 @@ impl Session {
     /// Notes that the running command is about to fill its table or materialized view.
     pub(in crate::session) fn audit_fill(&mut self, table: &RelationName) {
         let id = self.snapshot().relation(table).ok().map(|table| table.id);
-        if let Some(command) = self.audit.commands.last_mut() {
+        if let Some(command) = self.state.audit.commands.last_mut() {
             command.filled_table = id;
         }
     }
@@ -108,20 +108,20 @@ impl Session {
             Some(slot) => entry.about("replication slot", slot.to_owned()),
             None => entry,
         };
-        self.audit.begin_statement();
+        self.state.audit.begin_statement();
         self.write_entries(vec![entry], statement, &NO_VALUES)
     }
 
     /// Returns the entries that `pgaudit.role` selects for a TRUNCATE, and none for any other statement.
     fn truncated_objects(&self, parsed: &ParsedStatement) -> Vec<Entry> {
-        if self.settings.parsed.log.audit.has_role
+        if self.state.settings.parsed.log.audit.has_role
             && matches!(parsed.node(), Node::TruncateStmt(_))
             && let Ok(Some(Utility::Ddl(ddl))) = Utility::of(parsed, &self.backend.database.name)
             && let Ddl::Truncate(statement) = &*ddl
             && let catalog = self.snapshot()
             && let Ok((tables, _)) = truncate::tables(&catalog, statement)
         {
-            return truncation_entries(&tables, &catalog, &self.settings);
+            return truncation_entries(&tables, &catalog, &self.state.settings);
         }
         Vec::new()
     }

@@ -9,34 +9,14 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings, values},
 };
-use copy_format::CopyStatement;
-use copy_format::columns_of;
+use copy_format::{CopyStatement, columns_of};
 use executor::plan_cache::CachedQuery;
 use parking_lot::Mutex;
-use pg::{CallScope, Value, ast::Node};
+use pg::{CallScope, Value};
 use table::{expression::Expression, spill::RowStore};
 
+use super::state::CopyInsert;
 use crate::session::{Session, SessionView, audit::AuditAs, query::QueryOptions};
-
-/// A COPY FROM that runs as one INSERT in the executor, with the rows that it has received so far.
-pub(crate) struct CopyInsert {
-    table: Table,
-    /// The positions of the copied columns.
-    column_positions: Vec<usize>,
-    /// The condition of COPY's WHERE clause, and the text of the statement.
-    where_clause: Option<(Node, String)>,
-    rows: RowStore,
-    /// The condition, if [`compile_condition`] can compile it.
-    compiled_condition: Option<Expression>,
-    /// The number of received rows that are known to pass the condition.
-    pub accepted_rows: u64,
-    /// The number of received rows that are known to fail the condition.
-    pub excluded_rows: u64,
-    /// With the option DEFAULT, whether each copied column has a default.
-    has_default_by_column: Option<Vec<bool>>,
-    /// With ON_ERROR ignore, the number of skipped lines. They are among `rows`, because they use up sequence values.
-    on_error_skipped_count: Option<u64>,
-}
 
 /// Compiles COPY's condition for testing rows as they arrive, so that `pg_stat_progress_copy` need not wait for the
 /// INSERT. Returns `None` if the condition needs a default, or if evaluating it twice could have an effect.
@@ -51,7 +31,7 @@ impl CopyInsert {
     /// Prepares the INSERT, so that errors in the WHERE clause are reported before any row is read.
     pub fn new(view: &SessionView<'_>, table: &Table, copy: &CopyStatement) -> SqlResult<Self> {
         let columns = columns_of(table, &copy.what.columns)?;
-        let rows = RowStore::new(&view.transaction.cumulative.spill);
+        let rows = RowStore::new(&view.transaction.spill);
         let compiled_condition =
             copy.what.condition.as_deref().and_then(|condition| compile_condition(condition, table, &columns));
         let mut insert = CopyInsert {

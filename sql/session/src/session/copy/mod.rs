@@ -15,6 +15,7 @@ mod copy_target;
 mod parquet;
 mod skipped_rows;
 pub(super) mod staging;
+pub(super) mod state;
 
 use std::sync::Arc;
 
@@ -26,12 +27,11 @@ use catalog::{
     name::quoted,
     role::acl,
     table_locks::Mode,
-    types::{Datum, Format, FormatSettings},
+    types::{Datum, Format},
 };
-use copy_format::{CopyMessages, Input, InputLine, NameParser, RowWriter, columns_of};
-use copy_format::{CopyStatement, options::Kind};
+use copy_format::{CopyMessages, CopyStatement, Input, InputLine, NameParser, RowWriter, columns_of, options::Kind};
 use futures::future::BoxFuture;
-use interchange::{Encoder, FileWriter};
+use interchange::FileWriter;
 use scalar::{Env, Scalar};
 use syntax::{Command, check_no_parameters, parse_one};
 use table::{
@@ -41,12 +41,20 @@ use table::{
     write::{ConflictCheck, Target, WriteOptions},
 };
 
-use self::{copy_insert::CopyInsert, copy_target::view_as_table, parquet::ParquetInput, skipped_rows::SkippedRows};
+use self::{
+    copy_target::view_as_table,
+    skipped_rows::SkippedRows,
+    state::{CopyIn, CopyInSink, CopyInsert, ParquetInput},
+};
 use super::{
-    ClientRequestInProgress, Session, Step, TransactionAccess,
+    Session, Step, TransactionAccess,
     protocol::{
-        portal::{CommandTag, Portal, PortalState, PreparedStatement, RowSource, RunningStatement},
+        request::ClientRequestInProgress,
         step::{CopyFormat, RowBatch},
+    },
+    state::{
+        portal::{CommandTag, CopyOut, CopyOutStage, CopyOutWriter, Portal, PortalState, RowSource, RunningStatement},
+        prepared_statement::PreparedStatement,
     },
 };
 use crate::{field::Field, plan::PlanKind};
@@ -57,66 +65,6 @@ const BATCH_ROWS: usize = 1000;
 const BATCH_BYTES: usize = 16 << 20;
 /// The statement's text for those who wait for the row locks of COPY FROM.
 const STATEMENT_TEXT_SHOWN_TO_WAITERS: &str = "COPY FROM STDIN";
-
-/// The state of a running COPY … TO STDOUT.
-pub struct CopyOut {
-    query_portal: Portal,
-    writer: CopyOutWriter,
-    format: CopyFormat,
-    stage: CopyOutStage,
-    row_count: u64,
-}
-
-enum CopyOutWriter {
-    Rows(Box<RowWriter>),
-    /// The file's writer is `None` after its end.
-    Parquet(Box<Encoder>, Option<Box<FileWriter>>),
-}
-
-/// The protocol response that a COPY TO sends next.
-enum CopyOutStage {
-    Response,
-    Rows,
-    End,
-    Tag,
-}
-
-/// The state of a running COPY … FROM STDIN.
-pub(super) struct CopyIn {
-    target: Target,
-    input: Input,
-    sink: CopyInSink,
-    /// The columns filled from a sequence: position, sequence, and the cast to the column's type.
-    sequence_columns: Vec<(usize, Sequence, Scalar)>,
-    /// The rows that have been parsed but not stored yet.
-    unstored_rows: Vec<Vec<Datum>>,
-    /// The input line of each of `unstored_rows`.
-    line_numbers: Vec<u64>,
-    skipped_rows: SkippedRows,
-    /// The number of input bytes received since rows were last stored.
-    input_bytes_since_flush: usize,
-    has_sent_copy_response: bool,
-    row_count: u64,
-    is_autocommit: bool,
-    /// The checks of foreign keys and deferrable constraints, which run when all rows have come.
-    pending_constraint_checks: EventQueue,
-    /// The session's format settings, with the transaction's start time.
-    format_settings: FormatSettings,
-    parquet_input: Option<ParquetInput>,
-}
-
-enum CopyInSink {
-    /// Rows are sorted, and written as files or runs.
-    Bulk(LoadWriter),
-    /// No destination is chosen yet: rows are collected until there are enough for a bulk load.
-    Undecided,
-    /// Rows go into the transaction's write buffer, which is written to the stores when it is full.
-    Buffer,
-    /// Rows go through an INSERT in the executor, e.g. for triggers or partitions.
-    Insert(Box<CopyInsert>),
-    /// The COPY fails with this error as soon as the client has sent something.
-    Refusal(SqlError),
-}
 
 impl CopyOut {
     pub(super) fn row_count(&self) -> u64 {
@@ -478,7 +426,7 @@ impl Session {
             CopyOutWriter::Parquet(Box::new(encoder), Some(Box::new(file)))
         } else {
             let columns = fields.iter().map(|field| (field.name.clone(), field.column_type));
-            let rows = RowWriter::new(columns, table.as_deref(), &copy.layout, &self.settings.format)?;
+            let rows = RowWriter::new(columns, table.as_deref(), &copy.layout, &self.state.settings.format)?;
             CopyOutWriter::Rows(Box::new(rows))
         };
 
@@ -534,7 +482,7 @@ impl Session {
         // `drawn` lists the omitted columns whose default comes from a sequence.
         let sequence_columns = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
 
-        let space = &self.transaction.cumulative.spill;
+        let space = &self.state.transaction.spill;
         let mut checks = EventQueue::new(space);
         // A bulk load checks its foreign keys as one join instead of row by row.
         if matches!(sink, CopyInSink::Bulk(_)) {
@@ -616,7 +564,7 @@ impl Session {
             self.copy_in = None;
 
             if single {
-                if self.transaction.check_schema_current(&self.catalog).is_err() {
+                if self.state.transaction.check_schema_current(&self.catalog).is_err() {
                     self.recheck_schema().await?;
                 }
                 self.commit().await?;

@@ -7,35 +7,27 @@
 use std::{pin::pin, time::Duration};
 
 use catalog::{CatalogSnapshot, access::denied, error::SqlResult, types::FormatSettings};
-use copy_format::CopyStatement;
-use copy_format::columns_of;
+use copy_format::{CopyStatement, columns_of};
 use futures::future::select;
 use interchange::{
     Export, FileReader, Import, Partition, ReceivedFile,
     decode::{Target, copy_lines, partition_text},
 };
 
-use super::{CopyIn, no_copy_in_progress_error, offset_error_position};
+use super::{
+    no_copy_in_progress_error, offset_error_position,
+    state::{CopyIn, ParquetInput},
+};
 use crate::{
     field::Field,
     session::{
         Session, Step,
-        protocol::portal::{PortalResultDelivery, PortalState},
+        state::portal::{PortalResultDelivery, PortalState},
     },
 };
 
 /// How long a failed export tries to delete its files.
 const EXPORT_CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The state of a COPY FROM that reads Parquet.
-pub(super) struct ParquetInput {
-    /// The positions of the copied columns in the table.
-    column_positions: Vec<usize>,
-    /// Whether COPY has a list of columns. The file may then have others too.
-    has_column_list: bool,
-    /// What the client has sent so far; `None` for a URL.
-    pub received: Option<ReceivedFile>,
-}
 
 impl ParquetInput {
     pub fn new(copy: &CopyStatement, table: &catalog::Table, space: &table::spill::SpillSpace) -> SqlResult<Self> {
@@ -108,7 +100,7 @@ impl CopyIn {
 impl Session {
     /// Returns the settings on which the conversion of Arrow values depends, such as the time zone.
     pub fn format_settings(&self) -> &FormatSettings {
-        &self.settings.format
+        &self.state.settings.format
     }
 
     /// Runs a COPY FROM a URL, and returns the number of rows.
@@ -118,7 +110,7 @@ impl Session {
         let outcome = copy_in.load_files_from_url(url, self).await;
         outcome.map_err(|error| error.with_place(format!("COPY {}", copy_in.target.table.name)))?;
 
-        if single && self.transaction.check_schema_current(&self.catalog).is_err() {
+        if single && self.state.transaction.check_schema_current(&self.catalog).is_err() {
             self.recheck_schema().await?;
         }
         Ok(copy_in.row_count)

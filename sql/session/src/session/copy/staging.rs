@@ -30,27 +30,11 @@ use table::{
     write::{BulkWriter, Target, recorder::ChangeRecorder},
 };
 
+use super::state::StagedTable;
 use crate::session::TransactionAccess;
 
 /// The minimum number of rows for a bulk load into an existing table. For fewer, its catalog change does not pay off.
 pub(crate) const MIN_BULK_LOAD_ROWS: usize = 10_000;
-
-/// A bulk load into an existing empty table. The rows go into `staging_table`, its copy under a new key prefix.
-/// Dropping this value deletes them, unless the transaction has switched the table to that copy.
-pub struct StagedTable {
-    gateway: Arc<Gateway>,
-    target_table: Table,
-    staging_table: Table,
-    is_handed_to_transaction: bool,
-}
-
-impl Drop for StagedTable {
-    fn drop(&mut self) {
-        if !self.is_handed_to_transaction {
-            self.gateway.collect(vec![self.staging_table.storage_id]);
-        }
-    }
-}
 
 /// Begins a bulk load into `table`, or returns `None` if that is not possible.
 ///
@@ -66,7 +50,7 @@ pub(crate) async fn try_begin_bulk_load(
     let gateway = Arc::clone(access.gateway);
     let txn = access.txn().await?;
     let xmin = table::codec::Xmin::of_writer(&txn);
-    let spill = access.transaction.cumulative.spill.clone();
+    let spill = access.transaction.spill.clone();
     let writer = |table: &Table| {
         let writer = BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill);
         LoadWriter::Files(Box::new(writer.recording_in(&txn)))

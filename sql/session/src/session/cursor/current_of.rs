@@ -19,7 +19,10 @@ use table::{
 };
 
 use crate::session::{
-    Session, host::SessionHost, protocol::portal::CursorHoldState, query::query_portal::ExecutorRowSource,
+    Session,
+    host::SessionHost,
+    query::running::ExecutorRowSource,
+    state::{portal::CursorHoldState, portals::no_cursor_error},
 };
 
 fn invalid_cursor_state_error(cursor: &str, problem: impl std::fmt::Display) -> SqlError {
@@ -221,7 +224,7 @@ impl SessionHost<'_> {
 
         let mut session = self.session.borrow_mut();
         let locking = session.transaction().row_lock_options(self.scope.query.map_or("", |query| &**query.text()))?;
-        let portal = session.portals.get_mut(name).ok_or_else(|| super::no_cursor_error(name))?;
+        let portal = session.state.portals.get_mut(name).ok_or_else(|| no_cursor_error(name))?;
         if portal.hold == CursorHoldState::Held {
             return Err(invalid_cursor_state_error(name, "is held from a previous transaction"));
         }

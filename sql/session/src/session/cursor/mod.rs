@@ -21,25 +21,16 @@ use syntax::{Command, DeclareStatement};
 
 use super::{
     RowBatch, Session, Step,
-    protocol::{
-        output::RowBuffer,
-        portal::{
-            CommandTag, CursorHoldState, CursorOptions, Portal, PortalState, PreparedStatement, RowSource,
-            RunningStatement,
-        },
+    protocol::output::RowBuffer,
+    query::{RunningQuery, running::ExecutorRowSource},
+    state::{
+        portal::{CommandTag, CursorHoldState, CursorOptions, Portal, PortalState, RowSource, RunningStatement},
+        portals::no_cursor_error,
+        prepared_statement::{PreparedStatement, StatementOrCursorMetadata},
         statement_memory::parse_tree_bytes,
     },
-    query::{RunningQuery, query_portal::ExecutorRowSource},
 };
-use crate::{
-    plan::{QueryStatement, StatementPlan},
-    session::host::tables::StatementOrCursorMetadata,
-};
-
-/// Returns error 34000 for an unknown cursor.
-pub(super) fn no_cursor_error(name: &str) -> SqlError {
-    SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
-}
+use crate::plan::{QueryStatement, StatementPlan};
 
 impl Session {
     /// Runs DECLARE. If `single` (outside of a transaction block), fails with 25P01 unless the cursor is WITH HOLD.
@@ -57,9 +48,9 @@ impl Session {
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
         if cursor.hold {
-            self.settings.check_not_security_restricted("create a cursor WITH HOLD")?;
+            self.state.settings.check_not_security_restricted("create a cursor WITH HOLD")?;
         }
-        self.portals.check_new_name(&cursor.name)?;
+        self.state.portals.check_new_name(&cursor.name)?;
 
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
         let command = match &declare.query {
@@ -71,18 +62,18 @@ impl Session {
         self.preparer().queue_analysis_notices(&prepared, cursor.query_at as u32);
 
         // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
-        let shown_text = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        let shown_text = if self.statement.is_in_function() { text.to_owned() } else { self.backend.current_query() };
         let named = Some(StatementOrCursorMetadata::new(&shown_text, true, &self.gateway));
         let mut portal = Portal {
             cursor: Some(CursorOptions { scroll: cursor.scroll, is_binary: cursor.binary, is_pinned: false }),
             hold: if cursor.hold { CursorHoldState::Declared } else { CursorHoldState::No },
             is_paged: true,
-            savepoints: self.transaction.savepoint_count(),
+            savepoints: self.state.transaction.savepoint_count(),
             ..Portal::new(Arc::new(PreparedStatement { named, ..prepared }), params)
         };
 
         portal.progress = PortalState::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
-        self.portals.bind(&cursor.name, portal)?;
+        self.state.portals.bind(&cursor.name, portal)?;
         // The statement's transaction ends with it, so the cursor's rows must be stored now.
         if single {
             thread::block_on(self.persist_holdable_cursors())??;
@@ -99,7 +90,7 @@ impl Session {
         scroll: Option<bool>,
         cached_plan: &Cell<Option<Arc<StatementPlan>>>,
     ) -> SqlResult<()> {
-        self.portals.check_new_name(&name)?;
+        self.state.portals.check_new_name(&name)?;
         // The cursor sees the tables as they are at OPEN, not at its first FETCH.
         running.pin_snapshot(self)?;
 
@@ -113,7 +104,7 @@ impl Session {
         let named = Some(StatementOrCursorMetadata::new(query.text(), true, &self.gateway));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
 
-        let mut source = ExecutorRowSource::for_cursor(query, running, scroll, &self.transaction.cumulative.spill);
+        let mut source = ExecutorRowSource::for_cursor(query, running, scroll, &self.state.transaction.spill);
         // A write must run to its end, however few of its rows are fetched.
         if source.query.writes {
             source.materialize(self)?;
@@ -121,15 +112,15 @@ impl Session {
 
         let running = RunningStatement {
             row_source: RowSource::Query(Box::new(source)),
-            ..RunningStatement::new(self.settings.result_row_shape(&prepared.plan), CommandTag::Select)
+            ..RunningStatement::new(self.state.settings.result_row_shape(&prepared.plan), CommandTag::Select)
         };
         let portal = Portal {
             progress: PortalState::Running(Box::new(running)),
             cursor: Some(CursorOptions { scroll, is_binary: false, is_pinned: false }),
-            savepoints: self.transaction.savepoint_count(),
+            savepoints: self.state.transaction.savepoint_count(),
             ..Portal::new(prepared, Vec::new())
         };
-        self.portals.bind(&name, portal)
+        self.state.portals.bind(&name, portal)
     }
 
     /// Runs `work` on the named portal, and first starts the portal if it has only been bound. After an error the
@@ -140,7 +131,7 @@ impl Session {
         work: impl FnOnce(&mut Session, &mut Portal) -> SqlResult<T>,
     ) -> SqlResult<T> {
         // The portal is taken out while it runs, because `work` needs the whole session.
-        let (name, mut portal) = self.portals.remove_entry(name).ok_or_else(|| no_cursor_error(name))?;
+        let (name, mut portal) = self.state.portals.remove_entry(name).ok_or_else(|| no_cursor_error(name))?;
         if matches!(portal.progress, PortalState::New) {
             portal.is_paged = true;
             portal.progress = PortalState::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
@@ -150,7 +141,7 @@ impl Session {
         if result.is_err() {
             portal.progress = PortalState::Failed;
         }
-        self.portals.insert(name, portal);
+        self.state.portals.insert(name, portal);
         result
     }
 
@@ -172,7 +163,7 @@ impl Session {
                 let source = RowSource::Cursor { name: fetch.name.clone(), left };
                 return Ok(RunningStatement {
                     row_source: source,
-                    ..RunningStatement::new(session.settings.result_row_shape(&portal.plan), CommandTag::Fetch)
+                    ..RunningStatement::new(session.state.settings.result_row_shape(&portal.plan), CommandTag::Fetch)
                 });
             }
 
@@ -276,7 +267,7 @@ impl Session {
     ) -> SqlResult<()> {
         // Search again after each cursor, because the functions in its query may have opened further cursors.
         loop {
-            let Some(name) = self.portals.find_running(&filter) else { return Ok(()) };
+            let Some(name) = self.state.portals.find_running(&filter) else { return Ok(()) };
             thread::enter().await?;
             self.with_portal(&name, |session, portal| {
                 portal.executor_row_source().map_or(Ok(()), |source| materialize(source, session))
@@ -287,22 +278,22 @@ impl Session {
     /// Before a commit, stores the remaining rows of each WITH HOLD cursor, and closes the other portals. An error
     /// rolls the transaction back.
     pub(super) async fn persist_holdable_cursors(&mut self) -> SqlResult<()> {
-        if self.transaction.check_not_failed().is_ok()
-            && self.portals.iter().any(|(_, portal)| portal.hold == CursorHoldState::Declared)
+        if self.state.transaction.check_not_failed().is_ok()
+            && self.state.portals.iter().any(|(_, portal)| portal.hold == CursorHoldState::Declared)
         {
             let is_declared_with_hold = |portal: &Portal| portal.hold == CursorHoldState::Declared;
             if let Err(error) =
                 Box::pin(self.materialize_portals_if(is_declared_with_hold, ExecutorRowSource::materialize_for_hold))
                     .await
             {
-                self.portals.close_unheld();
+                self.state.portals.close_unheld();
                 self.rollback();
                 return Err(error);
             }
-            self.portals.mark_stored();
+            self.state.portals.mark_stored();
         }
 
-        self.portals.close_before_commit();
+        self.state.portals.close_before_commit();
         Ok(())
     }
 }

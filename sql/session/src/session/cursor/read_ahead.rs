@@ -6,7 +6,7 @@
 use catalog::error::SqlResult;
 use pg::host::is_about_row;
 
-use crate::session::{Session, query::query_portal::ExecutorRowSource};
+use crate::session::{Session, query::running::ExecutorRowSource};
 
 /// The number of rows that a cursor returns before it reads ahead. A further row can be costly to find, and many
 /// functions want only the first few.
@@ -45,6 +45,6 @@ impl ExecutorRowSource {
         }
 
         // The stored rows are valid only if their tables' definitions were still current after the read.
-        session.transaction.check_schema_current(&session.catalog)
+        session.state.transaction.check_schema_current(&session.catalog)
     }
 }

@@ -1,7 +1,7 @@
 //! The functions behind the cumulative statistics views such as `pg_stat_user_tables`, and those that reset them
 //! (PostgreSQL manual, 28.2).
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, LeasedCatalog,
@@ -14,14 +14,14 @@ use catalog::{
 use gateway::Gateway;
 use proto::wire::{CountersRequest, StatementsRequest, gateway_request::Body};
 use table::{
-    counters::{Counter, SHARED_SCOPE, SessionCounters, Totals},
-    spill::SpillSpace,
-    statistics::{self, Summary},
+    counters::{Counter, SHARED_SCOPE, Totals},
+    statistics,
 };
 
 use crate::session::{
     TransactionAccess,
-    settings::{FETCH_CONSISTENCY_SETTING, Settings, TrackFunctions},
+    settings::definitions::FETCH_CONSISTENCY_SETTING,
+    state::statistics::{CumulativeStatistics, DatabaseStatistics, ObjectStatistics},
 };
 
 /// The maximum number of values that a transaction keeps under `stats_fetch_consistency = cache`.
@@ -30,103 +30,6 @@ const MAX_CACHED_STATISTICS_VALUES: usize = 100_000;
 /// A statement fetches the statistics of single objects until it has done so once for each this many descriptors of its
 /// database. By then, fetching all of them would have cost about as much.
 const DESCRIPTORS_PER_FETCH: usize = 256;
-
-/// The statistics of some or all objects in the session's database.
-struct ObjectStatistics {
-    counters: Totals,
-    /// The table statistics that ANALYZE has collected, by the table's storage id (its key prefix).
-    analyze_summaries: BTreeMap<u64, Summary>,
-}
-
-/// The statistics of the databases themselves.
-struct DatabaseStatistics {
-    counters: Totals,
-    session_count_by_database: BTreeMap<u32, i32>,
-}
-
-/// The cumulative statistics of the cluster, as far as a session has fetched them.
-#[derive(Default)]
-struct StatisticsSnapshot {
-    databases: Option<Arc<DatabaseStatistics>>,
-    all_objects: Option<Arc<ObjectStatistics>>,
-    /// The statistics of single objects by their oids. Those of a table include its indexes.
-    single_objects: BTreeMap<u32, Arc<ObjectStatistics>>,
-    /// Under `stats_fetch_consistency = snapshot`: when all were fetched, in microseconds since 1970.
-    taken_at_us: Option<u64>,
-}
-
-/// A session's own counts, and what it has read of the cluster's.
-pub(crate) struct CumulativeStatistics {
-    pub counters: Arc<SessionCounters>,
-    /// The node's working memory, with its temporary files counted for the session's database.
-    pub spill: SpillSpace,
-    /// For each running call of a tracked function: its start, and the time spent in the tracked calls within it.
-    function_call_timers: Vec<(kv::Instant, Duration)>,
-    /// The snapshot of the running statement. Under `stats_fetch_consistency = snapshot` it lasts for the transaction.
-    snapshot: StatisticsSnapshot,
-    /// The values that the transaction has read under `stats_fetch_consistency = cache`, by oid and function.
-    cached_values: BTreeMap<(u32, String), Datum>,
-    /// The value of `stats_fetch_consistency` under which `snapshot` and `cached_values` were read.
-    fetch_consistency: String,
-}
-
-impl CumulativeStatistics {
-    pub fn new(counters: SessionCounters, spill: SpillSpace) -> Self {
-        CumulativeStatistics {
-            counters: Arc::new(counters),
-            spill,
-            function_call_timers: Vec::new(),
-            snapshot: StatisticsSnapshot::default(),
-            cached_values: BTreeMap::new(),
-            fetch_consistency: String::new(),
-        }
-    }
-
-    pub fn begin_statement(&mut self) {
-        self.function_call_timers.clear();
-        if self.fetch_consistency != "snapshot" {
-            self.snapshot = StatisticsSnapshot::default();
-        }
-    }
-
-    pub fn end_transaction(&mut self, committed: bool) {
-        self.counters.end_transaction(committed);
-        self.clear_snapshot();
-    }
-
-    /// Discards what has been read, like `pg_stat_clear_snapshot`.
-    pub fn clear_snapshot(&mut self) {
-        self.snapshot = StatisticsSnapshot::default();
-        self.cached_values.clear();
-    }
-
-    /// Starts to time the call of a user's function if `track_functions` says so, and returns whether it does.
-    pub(crate) fn begin_tracked_call(&mut self, is_sql: bool, settings: &Settings, gateway: &Gateway) -> bool {
-        let is_tracked = match settings.parsed.track_functions {
-            TrackFunctions::None => false,
-            TrackFunctions::Procedural => !is_sql,
-            TrackFunctions::All => true,
-        };
-        if is_tracked {
-            self.function_call_timers.push((gateway.config().clock.now(), Duration::ZERO));
-        }
-        is_tracked
-    }
-
-    /// Ends the innermost tracked call. It is counted for the oid `function`, which is `None` if the call has failed.
-    pub(crate) fn end_tracked_call(&mut self, function: Option<u32>, gateway: &Gateway) {
-        let (Some((started, nested_time)), Some(oid)) = (self.function_call_timers.pop(), function) else { return };
-        let time = gateway.config().clock.now().since(started);
-        // The caller's own time excludes the time of this call.
-        if let Some((_, callers_nested_time)) = self.function_call_timers.last_mut() {
-            *callers_nested_time += time;
-        }
-
-        self.counters.add(Counter::Calls, oid, 1);
-        self.counters.add(Counter::CallMicros, oid, time.as_micros() as u64);
-        self.counters.add(Counter::OwnCallMicros, oid, time.saturating_sub(nested_time).as_micros() as u64);
-    }
-}
 
 /// Maps the name of each `pg_stat_get_<name>` function to the counter that it returns.
 const COUNTERS_BY_FUNCTION_NAME: [(&str, Counter); 28] = [

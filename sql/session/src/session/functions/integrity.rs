@@ -70,7 +70,7 @@ impl Session {
 
     /// Locks the table with this oid, and returns the inconsistencies among its rows, indexes and constraints.
     async fn check_table_integrity(&mut self, oid: u32) -> SqlResult<Vec<Fault>> {
-        if self.transaction.is_as_of() {
+        if self.state.transaction.is_as_of() {
             return Err(SqlError::unsupported(format!("{CHECK_TABLE_FUNCTION} AS OF SYSTEM TIME")));
         }
 
@@ -92,13 +92,14 @@ impl Session {
             // the locks and the snapshot were taken.
             let newest = self.snapshot();
             if tables.iter().all(|id| catalog.by_id(*id) == newest.by_id(*id)) {
-                let settings = FormatSettings { now_us: self.gateway.now_us() as i64, ..self.settings.format.clone() };
+                let settings =
+                    FormatSettings { now_us: self.gateway.now_us() as i64, ..self.state.settings.format.clone() };
                 let guard = self.guard();
                 let evaluator = SessionEvaluator::for_maintenance(self, table);
                 let faults =
                     guard.run(integrity::check(&catalog, &reader, &settings, &evaluator, table.id).boxed()).await?;
                 // A schema change or an expired catalog lease during the check could have produced false faults.
-                self.transaction.check_schema_current(&self.catalog)?;
+                self.state.transaction.check_schema_current(&self.catalog)?;
                 return Ok(faults);
             }
         }

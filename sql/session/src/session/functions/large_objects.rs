@@ -12,7 +12,7 @@ use ddl::access::grant;
 use futures::{FutureExt, future::try_join_all};
 use gateway::cancel::StatementGuard;
 
-use crate::session::TransactionAccess;
+use crate::session::{TransactionAccess, state::large_objects::LargeObjectDescriptor};
 
 /// The flags of `lo_open`.
 const INV_WRITE: i64 = 0x2_0000;
@@ -24,52 +24,6 @@ const FIRST_LARGE_OBJECT_OID: u64 = 1_000_000_000;
 const LARGE_OBJECT_OID_COUNT: u64 = 1_000_000_007;
 /// How many oids are tried for a new object. Each try doubles the distance, to get past a run of restored objects.
 const MAX_OID_ATTEMPTS: u32 = 60;
-
-/// An open large object.
-#[derive(Clone)]
-struct LargeObjectDescriptor {
-    oid: u32,
-    position: u64,
-    /// The snapshot of `lo_open`, at which a read-only descriptor reads. `None` for a writable descriptor.
-    snapshot: Option<LargeObjects>,
-    /// The number of savepoints that existed when the object was opened.
-    savepoint_depth: usize,
-}
-
-/// The large objects that a transaction has open, by the numbers of their descriptors.
-#[derive(Default)]
-pub struct Descriptors(Vec<Option<LargeObjectDescriptor>>);
-
-impl Descriptors {
-    /// Closes the descriptors that were opened after the savepoint at this position.
-    pub(crate) fn roll_back_to(&mut self, savepoint: usize) {
-        for slot in &mut self.0 {
-            slot.take_if(|open| open.savepoint_depth > savepoint);
-        }
-    }
-
-    /// Hands the descriptors that were opened after the savepoint at this position over to the enclosing level.
-    pub(crate) fn release_savepoint(&mut self, savepoint: usize) {
-        for open in self.0.iter_mut().flatten() {
-            open.savepoint_depth = open.savepoint_depth.min(savepoint);
-        }
-    }
-
-    fn get(&mut self, number: i64) -> SqlResult<&mut LargeObjectDescriptor> {
-        let descriptor = usize::try_from(number).ok().and_then(|at| self.0.get_mut(at)?.as_mut());
-        descriptor.ok_or_else(|| {
-            SqlError::new(SqlState::UNDEFINED_OBJECT, format!("invalid large-object descriptor: {number}"))
-        })
-    }
-
-    /// Stores a descriptor under the lowest free number, and returns that number.
-    fn add(&mut self, descriptor: LargeObjectDescriptor) -> SqlResult<i32> {
-        let at = self.0.iter().position(Option::is_none).unwrap_or(self.0.len());
-        self.0.resize_with(self.0.len().max(at + 1), || None);
-        self.0[at] = Some(descriptor);
-        Ok(at as i32)
-    }
-}
 
 /// Returns whether a built-in function that has reached the session is about large objects.
 pub(crate) fn is_lo_function(name: &str) -> bool {

@@ -28,11 +28,12 @@ use gateway::{
 use proto::wire::SignalRequest;
 
 use super::{
-    Session, SessionView, SettingsEditor, TransactionAccess, settings::Settings,
-    transaction::recording::emit_logical_message, utility::subscription::reset_subscription_statistics,
-    walsender::slots,
+    Session, SessionView, SettingsEditor, TransactionAccess,
+    settings::{Settings, definitions::is_transaction_mode_setting, descriptions::guc_flags_of, identity},
+    transaction::recording::emit_logical_message,
+    utility::subscription::reset_subscription_statistics,
+    walsender::is_slot_function,
 };
-use crate::session::settings::identity;
 
 /// The duration that stands for an endless sleep or wait: a century, which no clock overflows on.
 const MAX_SLEEP_DURATION: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -40,14 +41,6 @@ const MAX_SLEEP_DURATION: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 const TERMINATION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const INET_OID: u32 = 869;
 const MICROS_PER_DAY: i64 = 24 * 3600 * 1_000_000;
-/// The settings that are modes of the current transaction.
-pub(super) const TRANSACTION_MODE_SETTINGS: [&str; 3] =
-    ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
-
-/// Returns whether the setting is a mode of the current transaction, such as `transaction_isolation`.
-pub(crate) fn is_transaction_mode_setting(name: &str) -> bool {
-    TRANSACTION_MODE_SETTINGS.iter().any(|mode| mode.eq_ignore_ascii_case(name))
-}
 
 /// The result of a function that returns `void`.
 fn void_datum() -> Datum {
@@ -71,7 +64,7 @@ impl Session {
         // A statement must not be retried after a call whose effect no rollback undoes.
         let is_transactional_message = name == "pg_logical_emit_message" && is_argument_true(arguments, 0);
         if !executor::plan_cache::is_repeatable_function(name) && !is_transactional_message {
-            self.transaction.note_irreversible_effect();
+            self.statement.note_irreversible_effect();
         }
 
         match name {
@@ -81,7 +74,7 @@ impl Session {
                 self.backend.pending.lock().notify(argument(0), argument(1))?;
                 Ok(void_datum())
             }
-            "cron_invoker" => Ok(Datum::text(self.snapshot().roles().name_of(self.settings.invoker_role_oid()))),
+            "cron_invoker" => Ok(Datum::text(self.snapshot().roles().name_of(self.state.settings.invoker_role_oid()))),
             "pg_create_advice_stash" | "pg_drop_advice_stash" | "pg_set_stashed_advice" => {
                 Box::pin(self.change_advice_stash(name, arguments)).await.map(|()| void_datum())
             }
@@ -95,10 +88,13 @@ impl Session {
             "pg_stat_reset_subscription_stats" => {
                 Box::pin(reset_subscription_statistics(&self.view(), arguments.first())).await.map(|()| void_datum())
             }
-            _ if slots::is_slot_function(name) => {
+            _ if is_slot_function(name) => {
                 Box::pin(self.transaction().slot_access().eval_scalar_function(name, arguments)).await
             }
             _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
+            "setseed" if let [Datum::Float8(seed)] = arguments => {
+                self.settings_editor().set_random_seed(*seed).map(|()| void_datum())
+            }
             "pg_extension_config_dump" => Box::pin(self.mark_dumped_relation(arguments)).await.map(|()| void_datum()),
             "resume_jobs" => Box::pin(self.resume_jobs(text_argument(arguments, 0))).await.map(|()| void_datum()),
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
@@ -120,9 +116,6 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         "inet_server_addr" => ip_address(access.backend.server_address(), &access.settings.format),
         "inet_server_port" => Ok(port(access.backend.server_address())),
         "current_setting" => current_setting(&access.view(), arguments),
-        "setseed" if let [Datum::Float8(seed)] = arguments => {
-            access.transaction.set_random_seed(*seed).map(|()| void_datum())
-        }
         "pg_client_encoding" => Ok(Datum::text(access.settings.parsed.client_encoding.name())),
         "pg_blocking_pids" => Box::pin(blocking_pids(access.gateway, &access.settings.format, &arguments[0])).await,
         // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
@@ -146,7 +139,7 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
             Ok(void_datum())
         }
         "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => {
-            access.transaction.routines.eval_table_rewrite_function(name)
+            access.statement.eval_table_rewrite_function(name)
         }
         "pg_logical_emit_message" => {
             access.gateway.check_not_standby("pg_logical_emit_message()")?;
@@ -370,7 +363,7 @@ fn setting_flags(settings: &Settings, name: &str) -> SqlResult<Datum> {
     if settings.show(name).is_err() {
         return Ok(Datum::Null);
     }
-    let flags = super::settings::descriptions::guc_flags_of(name).map(str::to_owned);
+    let flags = guc_flags_of(name).map(str::to_owned);
     let array = PgType::Text.array().ok_or_else(|| SqlError::internal("text has no array type"))?;
     catalog::types::values::datum(system::access::privileges::array(flags), array.plain())
 }

@@ -13,7 +13,10 @@ use replication::{
     subscription::origin::{self, Origin, Progress},
 };
 
-use crate::session::{SessionView, TransactionAccess, transaction::FunctionAndTriggerState};
+use crate::session::{
+    SessionView, TransactionAccess,
+    state::replication::{ReplicationState, SessionOrigin},
+};
 
 /// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_ORIGIN_FUNCTION_OID`].
 const ORIGIN_FUNCTION_NAMES: [&str; 11] = [
@@ -33,15 +36,6 @@ const FIRST_ORIGIN_FUNCTION_OID: u32 = 6003;
 /// The `pg_proc.oid` of `pg_show_replication_origin_status`.
 const SHOW_ORIGIN_STATUS_OID: u32 = 6014;
 
-/// The replication origin that a session holds.
-pub(crate) struct SessionOrigin {
-    pub origin: Origin,
-    /// The remote position that the session's commits record.
-    pub lsn: Lsn,
-    /// Whether a commit records the position even if its transaction has written nothing.
-    pub is_eager: bool,
-}
-
 fn datum_to_lsn(datum: Option<&Datum>) -> SqlResult<Lsn> {
     let bytes = if let Some(Datum::Other(bytes)) = datum { bytes.first_chunk::<8>() } else { None };
     bytes.map(|bytes| Lsn(u64::from_be_bytes(*bytes))).ok_or_else(|| SqlError::internal("an argument is no pg_lsn"))
@@ -55,7 +49,7 @@ fn prerequisite_state_error(message: &str) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-impl FunctionAndTriggerState {
+impl ReplicationState {
     fn session_origin(&mut self) -> SqlResult<&mut SessionOrigin> {
         self.origin.as_deref_mut().ok_or_else(|| prerequisite_state_error("no replication origin is configured"))
     }
@@ -72,7 +66,7 @@ impl TransactionAccess<'_> {
     /// Sets the origin that the session holds as a subscription's worker. The caller takes and releases its record.
     pub fn set_worker_origin(&mut self, origin: Option<Origin>) {
         let origin = origin.map(|origin| Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: true }));
-        self.transaction.routines.origin = origin;
+        self.replication.origin = origin;
     }
 }
 
@@ -113,18 +107,18 @@ pub(crate) async fn eval_origin_function(
         }
         "session_setup" => set_up_session_origin(access, name).await?,
         "session_reset" => {
-            let origin = access.transaction.routines.session_origin()?.origin.clone();
-            access.transaction.routines.origin = None;
+            let origin = access.replication.session_origin()?.origin.clone();
+            access.replication.origin = None;
             origin.release(&client, holder).await?;
         }
-        "session_is_setup" => return Ok(Datum::Bool(access.transaction.routines.origin.is_some())),
+        "session_is_setup" => return Ok(Datum::Bool(access.replication.origin.is_some())),
         "session_progress" => {
-            let origin = access.transaction.routines.session_origin()?.origin.clone();
+            let origin = access.replication.session_origin()?.origin.clone();
             return Ok(lsn_datum(origin.newest_progress(&client).await?.remote_lsn));
         }
-        "xact_setup" => access.transaction.routines.session_origin()?.lsn = datum_to_lsn(arguments.first())?,
+        "xact_setup" => access.replication.session_origin()?.lsn = datum_to_lsn(arguments.first())?,
         "xact_reset" => {
-            if let Some(session_origin) = &mut access.transaction.routines.origin {
+            if let Some(session_origin) = &mut access.replication.origin {
                 session_origin.lsn = Lsn::default();
             }
         }
@@ -189,7 +183,7 @@ async fn set_up_session_origin(access: &mut TransactionAccess<'_>, name: &str) -
     let origin = find_origin(access, name).await?;
     let client = access.gateway.client().clone();
     let holder = access.view().origin_holder();
-    if access.transaction.routines.origin.is_some() {
+    if access.replication.origin.is_some() {
         return Err(prerequisite_state_error("cannot setup replication origin when one is already setup"));
     }
 
@@ -197,14 +191,14 @@ async fn set_up_session_origin(access: &mut TransactionAccess<'_>, name: &str) -
     // Take the origin over from a holder that has ended, if any. A live holder makes this fail.
     let former = origin.former_holder(&client).await?;
     origin.change(&client, former, |progress| progress.holder = Some(holder)).await?;
-    access.transaction.routines.origin = Some(Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: false }));
+    access.replication.origin = Some(Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: false }));
     Ok(())
 }
 
 /// Makes the open transaction record the position of the session's origin, if it has written something or has an
 /// id. Fails with 55006 if another session has taken the origin.
 pub(crate) async fn record_origin_progress_in_txn(access: &mut TransactionAccess<'_>) -> SqlResult<()> {
-    let Some(session_origin) = &access.transaction.routines.origin else { return Ok(()) };
+    let Some(session_origin) = &access.replication.origin else { return Ok(()) };
     let origin = session_origin.origin.clone();
     let lsn = session_origin.lsn;
     let is_eager = session_origin.is_eager;

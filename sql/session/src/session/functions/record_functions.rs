@@ -18,7 +18,7 @@ use crate::session::{
     TransactionAccess,
     host::SessionHost,
     utility::event_triggers::executed_command_rows,
-    walsender::control_data::{pg_control_checkpoint, pg_control_system},
+    walsender::{pg_control_checkpoint, pg_control_system},
 };
 
 /// Returns `last_value` and `is_called` of a sequence. Both are NULL for another relation, for a temporary sequence of
@@ -80,7 +80,7 @@ impl SessionHost<'_> {
             // Slot functions see other sessions' state, so later statements need a new snapshot. No rollback undoes
             // them, so the statement must not be retried.
             crate::session::host::nested_reads::invalidate_shared_snapshot();
-            self.session.borrow_mut().transaction.note_irreversible_effect();
+            self.session.borrow_mut().statement.note_irreversible_effect();
             let mut session = self.session.borrow_mut();
             return self
                 .statement_guard
@@ -142,9 +142,9 @@ impl SessionHost<'_> {
                 self.statement_guard.block_on(Box::pin(pg_control_checkpoint(&self.session.borrow().view())))?
             }
             "pg_event_trigger_ddl_commands" => executed_command_rows(&self.session.borrow().view(), name),
-            "pg_event_trigger_dropped_objects" => self.session.borrow().transaction.routines.dropped_object_rows(name),
+            "pg_event_trigger_dropped_objects" => self.session.borrow().statement.dropped_object_rows(name),
             _ if name.starts_with("pg_logical_slot_") => {
-                self.session.borrow_mut().transaction.note_irreversible_effect();
+                self.session.borrow_mut().statement.note_irreversible_effect();
                 self.read_slot_changes(name, arguments)
             }
             _ => Err(SqlError::unsupported(format!("the function {name}"))),

@@ -9,9 +9,11 @@ use std::{
     },
 };
 
-use catalog::types::{FormatSettings, values::to_epoch};
+use catalog::types::values::to_epoch;
 use gateway::config::GatewayConfig;
 use pg::session_snapshot::SessionClock;
+
+use crate::session::{Session, state::transaction::TransactionState};
 
 /// Cluster time for `clock_timestamp()`, and the running statement's start time for `statement_timestamp()`.
 pub(crate) struct StatementClock {
@@ -38,16 +40,6 @@ impl StatementClock {
     }
 }
 
-/// Returns the time of the session that has these settings, in microseconds since 1970.
-pub(crate) fn now_us(format: &FormatSettings) -> i64 {
-    format.clock.as_ref().map_or(format.now_us, |clock| to_unix_us(clock.now()))
-}
-
-/// Converts a time of a [`SessionClock`] to microseconds since 1970.
-pub(crate) fn to_unix_us(time: i64) -> i64 {
-    time - to_epoch(0)
-}
-
 impl fmt::Debug for StatementClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("StatementClock")
@@ -69,5 +61,16 @@ impl SessionClock for StatementClock {
 
     fn start_statement(&self) {
         self.statement_start.store(self.now(), Ordering::Relaxed);
+    }
+}
+
+impl Session {
+    /// Sets the session's time, also that of its open transaction, in microseconds since 1970 UTC. From then on it
+    /// counts elapsed time, so no jump of the clocks reaches `now()`.
+    pub fn set_clock(&mut self, now_us: i64) {
+        self.state.settings.format.clock = Some(Arc::new(StatementClock::starting_at(self.gateway.config(), now_us)));
+        if let TransactionState::Open(open) = &mut self.state.transaction.state {
+            open.now_us = now_us;
+        }
     }
 }

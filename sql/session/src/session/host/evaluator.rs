@@ -81,7 +81,7 @@ impl<'a> SessionEvaluator<'a> {
 impl Evaluator for SessionEvaluator<'_> {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
         let mut session = self.session.lock();
-        let schema_changes = session.name_resolution.schema_changes;
+        let schema_changes = session.state.name_resolution.schema_changes;
 
         let role = self.role_for(expression, &session);
         let scope = role.map(|role| session.enter_maintenance_scope(role)).transpose()?;
@@ -94,7 +94,7 @@ impl Evaluator for SessionEvaluator<'_> {
 
         // Fail if the expression has called a function that ran DDL. The enclosing DDL statement works on its own copy
         // of the catalog, and would overwrite that change.
-        if session.name_resolution.schema_changes != schema_changes {
+        if session.state.name_resolution.schema_changes != schema_changes {
             return Err(SqlError::unsupported("a schema change by a function that another schema change calls")
                 .with_hint(
                     "SET and RESET of the search path or the role count as one. Use the function's clause SET.",

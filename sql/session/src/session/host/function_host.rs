@@ -49,7 +49,7 @@ impl SessionHost<'_> {
     pub(crate) fn introspection_catalog(&self) -> Arc<CatalogSnapshot> {
         let catalog = self.catalog_seen_by_functions();
         match self.session.try_borrow() {
-            Ok(session) => session.transaction.routines.catalog_for_system_tables(catalog),
+            Ok(session) => session.statement.catalog_for_system_tables(catalog),
             Err(_) => catalog,
         }
     }
@@ -86,7 +86,7 @@ impl SessionHost<'_> {
     /// Ends a speculative run. A statement's list of functions lacks some calls, such as those of a domain's CHECK.
     pub(super) fn abort_if_speculative_run(&self) -> pg::Result<()> {
         let Ok(mut session) = self.session.try_borrow_mut() else { return Ok(()) };
-        let txn = session.transaction.as_open_mut().and_then(|open| open.txn.as_ref());
+        let txn = session.state.transaction.as_open_mut().and_then(|open| open.txn.as_ref());
         txn.map_or(Ok(()), kv::Txn::forbid_speculation).map_err(|error| outside(SqlError::from(error)))
     }
 
@@ -136,9 +136,9 @@ impl pg::Host for SessionHost<'_> {
 
     fn note_random_use(&self) {
         if let Ok(mut session) = self.session.try_borrow_mut()
-            && session.transaction.routines.is_seeded
+            && session.state.settings.is_seeded
         {
-            session.transaction.note_irreversible_effect();
+            session.statement.note_irreversible_effect();
         }
     }
 
@@ -149,7 +149,7 @@ impl pg::Host for SessionHost<'_> {
         }
 
         let session = self.session.borrow();
-        let format = &session.settings.format;
+        let format = &session.state.settings.format;
         let FormatSettings { date_format, interval_style, extra_float_digits, bytea_escape, .. } = *format;
         let zone = format.time_zone.clone();
         let extensions = Arc::clone(&format.extensions);
@@ -176,8 +176,8 @@ impl pg::Host for SessionHost<'_> {
 
     fn leave_function(&self) -> pg::Result<()> {
         self.with_session(|session| {
-            let depth = session.settings.frame_depth().saturating_sub(1);
-            session.settings.leave_function_frames(depth);
+            let depth = session.state.settings.frame_depth().saturating_sub(1);
+            session.state.settings.leave_function_frames(depth);
             Ok(())
         })
     }
@@ -200,13 +200,13 @@ impl pg::Host for SessionHost<'_> {
 
     fn begin_tracked_call(&self, is_sql: bool) -> bool {
         let Ok(mut session) = self.session.try_borrow_mut() else { return false };
-        let Session { transaction, settings, gateway, .. } = &mut **session;
-        transaction.cumulative.begin_tracked_call(is_sql, settings, gateway)
+        let Session { state, gateway, .. } = &mut **session;
+        state.transaction.cumulative.begin_tracked_call(is_sql, &state.settings, gateway)
     }
 
     fn end_tracked_call(&self, function: Option<u32>) {
-        let Session { transaction, gateway, .. } = &mut **self.session.borrow_mut();
-        transaction.cumulative.end_tracked_call(function, gateway);
+        let Session { state, gateway, .. } = &mut **self.session.borrow_mut();
+        state.transaction.cumulative.end_tracked_call(function, gateway);
     }
 
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
@@ -218,7 +218,7 @@ impl pg::Host for SessionHost<'_> {
             let mut session = self.session.borrow_mut();
             if let Some(value) = session.backend.sequences.next_reserved(&checked_sequences[index]) {
                 invalidate_shared_snapshot();
-                session.transaction.nextval_calls += 1;
+                session.statement.nextval_calls += 1;
                 return Ok(value);
             }
             checked_sequences.swap_remove(index);
@@ -236,8 +236,8 @@ impl pg::Host for SessionHost<'_> {
         let mut session = self.session.borrow_mut();
         // A call count of 0 disables the prefetching of sequence values. Use that outside of a query, because only the
         // end of a query gives unused values back.
-        let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
-        session.transaction.nextval_calls += 1;
+        let draws = if self.scope.query.is_some() { session.statement.nextval_calls } else { 0 };
+        session.statement.nextval_calls += 1;
         let value = self.statement_guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten();
         if value.is_ok() && self.scope.query.is_some_and(|query| query.writes) {
             checked_sequences.push(sequence);
@@ -262,7 +262,7 @@ impl pg::Host for SessionHost<'_> {
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
         // No rollback undoes `setval`, so the statement may neither run speculatively nor be retried.
         self.abort_if_speculative_run()?;
-        self.session.borrow_mut().transaction.note_irreversible_effect();
+        self.session.borrow_mut().statement.note_irreversible_effect();
         let sequence = self.resolve_permitted_sequence(schema, sequence, SequenceUse::Set)?;
         let session = self.session.borrow();
         let value = self.statement_guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
@@ -281,7 +281,7 @@ impl pg::Host for SessionHost<'_> {
         let severity = severity_of(&notice);
         let session = self.session.borrow();
         // Notices that the client does not ask for must not fill its queue.
-        if session.settings.shows_severity(severity) {
+        if session.state.settings.shows_severity(severity) {
             session.backend.notice(SqlError::from(notice).with_severity(severity));
         }
     }
@@ -289,7 +289,7 @@ impl pg::Host for SessionHost<'_> {
     fn check_notice(&self, notice: &pg::Error) -> pg::Result<()> {
         let session = self.session.borrow();
         let encoding = session.client_encoding();
-        if !encoding.converts() || !session.settings.shows_severity(severity_of(notice)) {
+        if !encoding.converts() || !session.state.settings.shows_severity(severity_of(notice)) {
             return Ok(());
         }
 
@@ -331,7 +331,7 @@ impl pg::Host for SessionHost<'_> {
         let value = match functions::call(name, &self.introspection_catalog(), &arguments) {
             Some(Ok(Datum::Text(definition)))
                 if functions::definitions::shows_definition(name)
-                    && self.session.borrow().settings.has_backslash_escapes() =>
+                    && self.session.borrow().state.settings.has_backslash_escapes() =>
             {
                 Datum::text(pg::backslashes::double_backslashes(definition.as_str()))
             }

@@ -27,8 +27,7 @@ use system::{cluster::subscriptions, reader::SharedDependencies};
 use table::reader::Reader;
 
 use self::nested_reads::{NestedReads, invalidate_shared_snapshot, is_read_only_query};
-use super::Session;
-use crate::session::functions::origins;
+use super::{Session, functions::origins, settings::definitions::DISTRIBUTED_EXECUTION_SETTING};
 
 /// The interface through which a running statement and its functions access the session. A nested statement borrows the
 /// session from its parent's `SessionHost`, and creates a `SessionHost` of its own.
@@ -73,7 +72,7 @@ impl Session {
     ) -> SqlResult<T> {
         let session_snapshot = self.view().shared_session_snapshot();
         let guard = self.guard();
-        let depth = self.settings.frame_depth();
+        let depth = self.state.settings.frame_depth();
 
         // A cached query outlives its catalog, but a value such as a `regclass` may name any object that exists now.
         // The function that stands for the code of DO exists only in the catalog of its statement.
@@ -105,7 +104,7 @@ impl Session {
 
         drop(host);
         // A cancelled function does not undo its SET clauses and its SECURITY DEFINER user, so undo them here.
-        self.settings.leave_function_frames(depth);
+        self.state.settings.leave_function_frames(depth);
         // An error loses its FATAL severity on its way through a function, so return the original termination error.
         result.map_err(|error| self.backend.cancel.check_terminated().err().unwrap_or(error))
     }
@@ -132,7 +131,7 @@ impl SessionHost<'_> {
             }
             _ => newest,
         };
-        session.transaction.routines.catalog_for_system_tables(catalog)
+        session.statement.catalog_for_system_tables(catalog)
     }
 }
 
@@ -155,8 +154,12 @@ impl Backend for SessionHost<'_> {
         invalidate_shared_snapshot();
         let session = self.session.borrow();
         if let SystemRelation::Table { name, .. } = &scan.relation
-            && let Some(rows) =
-                tables::session_system_view(name, &session.view(), &session.prepared_statements, &session.portals)?
+            && let Some(rows) = tables::session_system_view(
+                name,
+                &session.view(),
+                &session.state.prepared_statements,
+                &session.state.portals,
+            )?
         {
             return Ok(FixedSource::boxed(rows));
         }
@@ -187,7 +190,7 @@ impl Backend for SessionHost<'_> {
         }
 
         let is_direct = !scan.is_through_view && !self.scope.call.is_in_routine;
-        let shows_flaredb_schema = session.settings.shows_flaredb_schema(is_direct);
+        let shows_flaredb_schema = session.state.settings.shows_flaredb_schema(is_direct);
         let sequences = &session.backend.sequences;
         let rows = system::reader::of_scan(scan, shows_flaredb_schema, &snapshot, &session_snapshot, sequences, txn);
         self.statement_guard.block_on(Box::pin(rows))?
@@ -199,7 +202,7 @@ impl Backend for SessionHost<'_> {
 
     fn distribution(&self) -> planner::plan::ColumnarMode {
         let session = self.session.borrow();
-        let value = session.settings.show(crate::session::settings::DISTRIBUTED_EXECUTION_SETTING);
+        let value = session.state.settings.show(DISTRIBUTED_EXECUTION_SETTING);
         value.ok().and_then(planner::plan::ColumnarMode::parse).unwrap_or_default()
     }
 
@@ -209,7 +212,7 @@ impl Backend for SessionHost<'_> {
     }
 
     fn locator_keys(&self) -> SqlResult<executor::LocatorKeys> {
-        Ok(self.session.borrow().transaction.locator_keys())
+        Ok(self.session.borrow().state.transaction.locator_keys())
     }
 
     fn elapsed(&self) -> Duration {

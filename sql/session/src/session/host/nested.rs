@@ -103,14 +103,14 @@ impl SessionHost<'_> {
     ) -> SqlResult<QueryOptions> {
         let plans = self.get_or_create_nested_plans(statement)?;
         let query_id = || *plans.query_id.get_or_init(|| normalise::query_id(&statement.text));
-        if session.settings.reports_nested_query_ids() {
+        if session.state.settings.reports_nested_query_ids() {
             let text = normalise::with_parameters(&statement.text);
             let message = format!("query id {}: {text}", query_id());
             session.backend.notice(SqlError::notice(Severity::Debug, SqlState::SUCCESS, message));
         }
 
         // A change of a stash invalidates the query, so its own catalog has the current advice.
-        let steering = Some(session.settings.steering_for(plans.query.catalog().configuration(), query_id)?);
+        let steering = Some(session.state.settings.steering_for(plans.query.catalog().configuration(), query_id)?);
         let reader = self.reader_for_nested_query(session, &plans.query, scope)?;
         let plan_cache_mode = statement.is_dynamic.then_some(PlanCacheMode::GenericByKeys);
         let audit_as = if session.is_audited() { AuditAs::Nested(statement.text.clone()) } else { AuditAs::Query };
@@ -149,12 +149,12 @@ impl SessionHost<'_> {
     fn next_stored_cursor_row(&self, name: &str, row: &mut Vec<Value>) -> pg::Result<bool> {
         self.abort_if_speculative_run()?;
         self.session.borrow_mut().note_portal_moved_or_closed(name);
-        self.session.borrow_mut().portals.next_stored_row(name, row).map_err(outside)
+        self.session.borrow_mut().state.portals.next_stored_row(name, row).map_err(outside)
     }
 
     /// Runs `work`, which moves the cursor `name`, on behalf of a function.
     fn with_session_for_cursor<T>(&self, name: &str, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
-        let query = self.session.borrow().portals.cursor_query(name).map_err(outside)?;
+        let query = self.session.borrow().state.portals.cursor_query(name).map_err(outside)?;
         self.session.borrow_mut().note_portal_moved_or_closed(name);
         self.with_session_for_query(&query, work)
     }
@@ -276,7 +276,7 @@ impl StatementHost for SessionHost<'_> {
 
     fn new_store(&self) -> Box<dyn ValueStore> {
         Box::new(SpilledSetResult(
-            RowStore::new(&self.session.borrow().transaction.cumulative.spill),
+            RowStore::new(&self.session.borrow().state.transaction.spill),
             RecordCursor::default(),
         ))
     }
@@ -311,8 +311,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn new_cursor_name(&self) -> String {
-        let Session { portals, transaction, .. } = &mut **self.session.borrow_mut();
-        portals.new_cursor_name(&mut transaction.routines.unnamed_cursors)
+        self.session.borrow_mut().state.portals.new_cursor_name()
     }
 
     fn open_cursor(
@@ -338,23 +337,23 @@ impl StatementHost for SessionHost<'_> {
         self.with_session_for_query(query, |session| {
             let options = self.nested_query_options(session, statement, scope)?;
             let running = session.start_query(query, parameters.to_vec(), options)?;
-            let name = session.portals.new_cursor_name(&mut session.transaction.routines.unnamed_cursors);
+            let name = session.state.portals.new_cursor_name();
 
             // The loop's cursor only moves forward, and its body must not close it.
             let scroll = Some(false);
             let is_pinned = true;
             session.open_cursor(name.clone(), running, scroll, portal_plan)?;
-            session.portals.pin_cursor(&name, is_pinned);
+            session.state.portals.pin_cursor(&name, is_pinned);
             Ok(name)
         })
     }
 
     fn setting_spelling(&self, name: &str) -> String {
-        self.session.borrow().settings.setting_display_name(name)
+        self.session.borrow().state.settings.setting_display_name(name)
     }
 
     fn cursor_statement(&self, name: &str) -> pg::Result<Arc<dyn AsRef<pg::Statement>>> {
-        Ok(self.session.borrow().portals.cursor_query(name).map_err(outside)?)
+        Ok(self.session.borrow().state.portals.cursor_query(name).map_err(outside)?)
     }
 
     fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> pg::Result<RowBatch> {
@@ -376,10 +375,10 @@ impl StatementHost for SessionHost<'_> {
     fn close_cursor(&self, name: &str) -> pg::Result<()> {
         self.abort_if_speculative_run()?;
         self.session.borrow_mut().note_portal_moved_or_closed(name);
-        self.session.borrow_mut().portals.close_cursor(name).map_err(outside)
+        self.session.borrow_mut().state.portals.close_cursor(name).map_err(outside)
     }
 
     fn pin_cursor(&self, name: &str, is_pinned: bool) {
-        self.session.borrow_mut().portals.pin_cursor(name, is_pinned);
+        self.session.borrow_mut().state.portals.pin_cursor(name, is_pinned);
     }
 }

@@ -93,7 +93,7 @@ impl SessionHost<'_> {
     fn shared_snapshot_reader(&self, session: &mut Session) -> SqlResult<Reader> {
         let now = self.statement_guard.clock.now();
         let catalog = session.snapshot();
-        let table_locks = session.transaction.fence.place();
+        let table_locks = session.state.transaction.fence.place();
 
         // The snapshot is still good if the session has since observed nothing of others, locked no table and kept its
         // catalog.

@@ -1,9 +1,6 @@
 //! System tables about the session that reads them: its settings, prepared statements and cursors.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicI64, Ordering},
-};
+use std::sync::atomic::Ordering;
 
 use catalog::{
     error::SqlResult,
@@ -11,38 +8,23 @@ use catalog::{
     system_table::{SystemTable, text, truth},
     types::{Datum, PgType},
 };
-use gateway::{
-    Gateway,
-    login::{
-        self,
-        rules::{ClientCert, Method, Rule, Word},
-        user_maps::Mapping,
-    },
+use gateway::login::{
+    self,
+    rules::{ClientCert, Method, Rule, Word},
+    user_maps::Mapping,
 };
 use pg::Value;
 use system::access::privileges;
 
 use crate::session::{
     SessionView,
-    protocol::{portal::CursorHoldState, portals::Portals, prepared_statements::PreparedStatements},
     settings::{
         Settings,
+        definitions::ignored_setting_default,
         descriptions::{DESCRIBED, convert_to_unit},
     },
+    state::{portal::CursorHoldState, portals::Portals, prepared_statement::PreparedStatements},
 };
-
-/// The origin of a named statement or cursor, for `pg_prepared_statements` and `pg_cursors`.
-#[derive(Clone, Debug)]
-pub(crate) struct StatementOrCursorMetadata {
-    /// The text of the PREPARE, the DECLARE or the Parse message.
-    pub statement: String,
-    /// The creation time, in microseconds since 1970.
-    pub at_us: u64,
-    /// Whether the statement or cursor was created by SQL (PREPARE, DECLARE) rather than by a protocol message.
-    pub by_sql: bool,
-    /// The number of runs with a custom plan, and with a generic plan.
-    pub plan_counts: Arc<[AtomicI64; 2]>,
-}
 
 fn text_or_null(value: &str) -> Datum {
     if value.is_empty() { Datum::Null } else { text(value) }
@@ -73,7 +55,7 @@ fn pg_settings(settings: &Settings) -> SystemTable {
             ("pending_restart", truth(false)),
         ];
 
-        let is_ignored = crate::session::settings::ignored_setting_default(name).is_some();
+        let is_ignored = ignored_setting_default(name).is_some();
         row.extend(description.rest.iter().map(|(column, value)| match *column {
             "extra_desc" if is_ignored => (*column, text("This parameter has no effect in FlareDB.")),
             _ => (*column, text_or_null(value)),
@@ -81,18 +63,6 @@ fn pg_settings(settings: &Settings) -> SystemTable {
         rows.push(&row);
     }
     rows
-}
-
-impl StatementOrCursorMetadata {
-    /// Describes a statement or cursor that is created now.
-    pub fn new(statement: &str, by_sql: bool, gateway: &Gateway) -> Self {
-        StatementOrCursorMetadata {
-            statement: statement.to_owned(),
-            at_us: gateway.now_us(),
-            by_sql,
-            plan_counts: Arc::default(),
-        }
-    }
 }
 
 /// Returns the rows of a system view that the session itself fills, such as `pg_settings`; `None` for any other.

@@ -19,8 +19,7 @@ use executor::{
     trigger::TriggerQueue,
 };
 use gateway::thread;
-use pg::WriteKind;
-use pg::catalog::RuleEvent;
+use pg::{WriteKind, catalog::RuleEvent};
 use table::{
     constraint::{ConstraintState, EventQueue, foreign},
     load::LoadWriter,
@@ -88,7 +87,7 @@ impl WriteBackend for SessionHost<'_> {
 
         // Try without waiting first, which spares blocking the thread.
         if !tables.is_empty()
-            && session.transaction.try_fast_path_lock(tables, &session.snapshot(), &session.catalog)?
+            && session.state.transaction.try_fast_path_lock(tables, &session.snapshot(), &session.catalog)?
                 != FenceOutcome::Yes
         {
             thread::block_on(Box::pin(session.transaction().lock_tables_mid_statement(tables, sql)))??;
@@ -126,7 +125,7 @@ impl WriteBackend for SessionHost<'_> {
         super::nested_reads::invalidate_shared_snapshot();
         let mut session = self.session.borrow_mut();
         // The action runs as the owner of the child table.
-        let depth = session.settings.frame_depth();
+        let depth = session.state.settings.frame_depth();
         session.settings_editor().enter_function_frame(&[], Some(statement.owner))?;
 
         let parameters = statement.parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
@@ -145,16 +144,16 @@ impl WriteBackend for SessionHost<'_> {
             running.finish(&mut session)?;
         }
 
-        session.settings.leave_function_frames(depth);
+        session.state.settings.leave_function_frames(depth);
         Ok(())
     }
 
     fn current_user(&self) -> u32 {
-        self.session.borrow().settings.session_roles().user
+        self.session.borrow().state.settings.session_roles().user
     }
 
     fn run_trigger_as(&self, role: u32, trigger: &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()> {
-        if !self.session.borrow().settings.trigger_needs_role_switch(role) {
+        if !self.session.borrow().state.settings.trigger_needs_role_switch(role) {
             return trigger();
         }
 
@@ -162,14 +161,14 @@ impl WriteBackend for SessionHost<'_> {
         let depth = self.with_session(|session| session.settings_editor().enter_function_frame(&[], Some(role)))?;
         let result = trigger();
         self.with_session(|session| {
-            session.settings.leave_function_frames(depth);
+            session.state.settings.leave_function_frames(depth);
             Ok(())
         })?;
         result
     }
 
     fn is_nested(&self) -> bool {
-        self.session.borrow().transaction.active_queries.len() > 1
+        self.session.borrow().statement.active_queries.len() > 1
     }
 
     fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<LoadWriter>> {

@@ -12,12 +12,12 @@ use std::{collections::VecDeque, sync::Arc};
 use catalog::error::SqlResult;
 use futures::future::BoxFuture;
 use syntax::Command;
-use table::spill::Reservation;
 
-use super::simple::{SimpleQueryState, SimpleStatement};
+use super::request::{Batch, BatchRetryStage, ClientRequestInProgress, SimpleQueryState, SimpleStatement};
 use crate::session::{
-    ClientRequestInProgress, Session, Step,
-    query::run::{MAX_STATEMENT_RETRIES, RETRY_BACKOFF, run_interruptible},
+    Session, Step,
+    state::mark::Undo,
+    transaction::retry::{MAX_STATEMENT_RETRIES, RETRY_BACKOFF},
     utility::ClassifiedStatement,
 };
 
@@ -31,28 +31,6 @@ const MAX_BUFFERED_BYTES: usize = 16 << 20;
 
 /// More bytes than these are buffered only while the pool for operators has room.
 const UNRESERVED_BYTES: usize = 64 << 10;
-
-/// The statements of a Query message, and their results, which are held back so that a retry is possible.
-pub struct Batch {
-    statements_for_retry: Vec<SimpleStatement>,
-    current_attempt_queue: Option<Box<SimpleQueryState>>,
-    buffered_response_steps: VecDeque<Step>,
-    buffered_row_count: usize,
-    buffered_bytes: usize,
-    /// The share of the operators' memory that those rows take, once they are many.
-    reservation: Option<Reservation>,
-    retry_count: u32,
-    retry_stage: BatchRetryStage,
-}
-
-enum BatchRetryStage {
-    /// Results are buffered and none has been sent, so the statements can still be retried.
-    Buffering,
-    /// The buffer has filled up, so results are being sent to the client and the statements cannot be retried.
-    Sending,
-    /// The statements have ended: the buffered results are sent, followed by this outcome.
-    Ended(SqlResult<()>),
-}
 
 impl Batch {
     /// Creates a batch that can be retried as a whole, if there are at least two statements and all are queries or DML.
@@ -118,7 +96,7 @@ impl Batch {
     pub(crate) fn next_step(mut self: Box<Self>, session: &mut Session) -> BoxFuture<'_, SqlResult<Option<Step>>> {
         Box::pin(async move {
             // Run ahead of the client, and buffer the responses while a retry is possible.
-            let checkpoint = session.take_retry_checkpoint();
+            let mark = session.mark(Undo::Retry);
             while matches!(self.retry_stage, BatchRetryStage::Buffering) {
                 let Some(queue) = self.current_attempt_queue.take() else { return Ok(None) };
                 match session.next_simple_query_step(queue).await {
@@ -132,14 +110,14 @@ impl Batch {
                         self.buffer_response(step, session);
                     }
                     Ok(None) => self.retry_stage = BatchRetryStage::Ended(Ok(())),
-                    Err(error) if session.transaction.may_retry(&error) && self.retry_count < MAX_STATEMENT_RETRIES => {
+                    Err(error) if session.statement.may_retry(&error) && self.retry_count < MAX_STATEMENT_RETRIES => {
                         session.gateway.count_retry();
                         session.abort_implicit_transaction();
-                        session.roll_back_for_retry(&checkpoint);
+                        session.roll_back_for_retry(&mark);
 
                         let clock = Arc::clone(&session.gateway.config().clock);
                         let pause = RETRY_BACKOFF.pause_after(self.retry_count);
-                        let backoff = run_interruptible(session, async {
+                        let backoff = session.guard().run(async {
                             clock.sleep(pause).await;
                             Ok(())
                         });

@@ -9,19 +9,33 @@ use catalog::{
 };
 use futures::future::BoxFuture;
 
-use super::portal::{CommandTag, Portal, PortalState, RowSource, no_portal_error};
+use super::request::ClientRequestInProgress;
 use crate::{
     field::Field,
     plan::PlanKind,
     session::{
-        ClientRequestInProgress, Session, StatementDescription, Step, TransactionStatus,
-        host::tables::StatementOrCursorMetadata,
+        Session, Step, TransactionStatus,
+        state::{
+            portal::{CommandTag, Portal, PortalState, RowSource, no_portal_error},
+            prepared_statement::StatementOrCursorMetadata,
+        },
         utility::{ClassifiedStatement, parse_and_classify},
     },
 };
 
 /// The most warnings about escapes for one message. Each costs a pass over the text, to count its position in characters.
 const MAX_ESCAPE_WARNINGS: usize = 100;
+
+/// The answer to a Describe message for a prepared statement.
+#[derive(Clone, Debug)]
+pub struct StatementDescription {
+    /// Types of the parameters.
+    pub param_oids: Vec<u32>,
+    /// Columns of the result; `None` for NoData.
+    pub fields: Option<Arc<[Field]>>,
+    /// Whether the statement changes or locks rows.
+    pub writes: bool,
+}
 
 impl Session {
     /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
@@ -37,7 +51,9 @@ impl Session {
             other => other,
         };
         let outcome = prepared.and_then(|prepared| {
-            self.prepared_statements.add(name, prepared, || StatementOrCursorMetadata::new(sql, false, &self.gateway))
+            self.state
+                .prepared_statements
+                .add(name, prepared, || StatementOrCursorMetadata::new(sql, false, &self.gateway))
         });
         self.abort_on_error(outcome)
     }
@@ -45,13 +61,13 @@ impl Session {
     /// Returns a message's text with standard strings; see [`pg::backslashes`]. After an error the transaction is aborted.
     pub(super) fn accept_text<'a>(&mut self, sql: &'a str) -> SqlResult<Cow<'a, str>> {
         let mut text = Cow::Borrowed(sql);
-        if self.settings.has_backslash_escapes() {
+        if self.state.settings.has_backslash_escapes() {
             let standard = pg::backslashes::standardize(sql).map_err(|error| SqlError::located(error, sql));
             text = self.abort_on_error(standard)?;
         }
         self.check_room_to_prepare(&text)?;
 
-        if matches!(text, Cow::Owned(_)) && self.settings.show("escape_string_warning")? == "on" {
+        if matches!(text, Cow::Owned(_)) && self.state.settings.show("escape_string_warning")? == "on" {
             let warnings = pg::backslashes::escape_warnings(sql).take(MAX_ESCAPE_WARNINGS);
             self.outbox
                 .add_notices(warnings.map(|warning| SqlError::located(warning, sql).with_severity(Severity::Warning)));
@@ -90,7 +106,7 @@ impl Session {
     }
 
     fn is_prepared_rollback(&self, name: &str) -> bool {
-        let prepared = self.prepared_statements.get(name);
+        let prepared = self.state.prepared_statements.get(name);
         prepared
             .is_some_and(|prepared| matches!(&prepared.plan.kind, PlanKind::Control(control) if control.is_rollback()))
     }
@@ -116,7 +132,7 @@ impl Session {
         let description = prepared.map(|prepared| StatementDescription {
             param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
             fields: prepared.plan.fields.clone(),
-            writes: self.prepared_statements.executed_by(&prepared).unwrap_or(&prepared).plan.writes,
+            writes: self.state.prepared_statements.executed_by(&prepared).unwrap_or(&prepared).plan.writes,
         });
         self.abort_on_error(description)
     }
@@ -134,8 +150,8 @@ impl Session {
         self.restart_interrupts();
         self.await_database_unless(|session| session.is_prepared_rollback(statement)).await?;
         let bound = self.new_portal(statement, param_formats, params, result_formats);
-        let savepoints = self.transaction.savepoint_count();
-        let outcome = bound.and_then(|bound| self.portals.bind(portal, Portal { savepoints, ..bound }));
+        let savepoints = self.state.transaction.savepoint_count();
+        let outcome = bound.and_then(|bound| self.state.portals.bind(portal, Portal { savepoints, ..bound }));
         self.abort_on_error(outcome)
     }
 
@@ -143,7 +159,7 @@ impl Session {
     /// and takes its snapshot now, but computes no row. A write in an open transaction locks its tables now, but takes
     /// its snapshot at Execute.
     pub async fn open_portal(&mut self, name: &str) -> SqlResult<()> {
-        let Some(mut portal) = self.portals.remove(name) else { return Ok(()) };
+        let Some(mut portal) = self.state.portals.remove(name) else { return Ok(()) };
         let is_query = match &portal.plan.kind {
             PlanKind::Key(plan) => !plan.writes(),
             PlanKind::Query(statement) => statement.is_streamed(),
@@ -153,16 +169,16 @@ impl Session {
         self.begin_statement(&portal.prepared.sql)?;
         if is_query {
             self.log().log_statement(&portal);
-            self.audit.begin_statement();
+            self.state.audit.begin_statement();
             portal.is_paged = true;
             portal.starts_at_bind = true;
             portal.progress = PortalState::Running(Box::new(self.start_portal(&mut portal, false).await?));
-        } else if portal.plan.changes_rows() && self.transaction.as_open_mut().is_some() {
+        } else if portal.plan.changes_rows() && self.state.transaction.as_open_mut().is_some() {
             let outcome = self.transaction().lock_named_tables(&portal.prepared).await;
             self.abort_on_error(outcome)?;
         }
 
-        self.portals.insert(name.to_owned(), portal);
+        self.state.portals.insert(name.to_owned(), portal);
         Ok(())
     }
 
@@ -176,7 +192,7 @@ impl Session {
     ) -> SqlResult<Portal> {
         let prepared = self.preparer().lookup_and_revalidate(statement)?;
         if !prepared.plan.ends_transaction() {
-            self.transaction.check_not_failed()?;
+            self.state.transaction.check_not_failed()?;
         }
 
         let types = &prepared.plan.param_types;
@@ -205,7 +221,7 @@ impl Session {
         }
 
         // A parameter such as `'now'` means the transaction's start time.
-        self.settings.format.now_us = self.view().transaction_start_us();
+        self.state.settings.format.now_us = self.view().transaction_start_us();
         let mut values = Vec::with_capacity(params.len());
         for (index, (param, pg_type)) in params.into_iter().zip(types).enumerate() {
             let format = match param_formats {
@@ -220,9 +236,9 @@ impl Session {
                 (Some(bytes), Format::Text) if pg_type.is_named() => {
                     self.view().resolve_object_name(text::checked_text(&bytes)?.as_str(), *pg_type)?
                 }
-                (Some(bytes), Format::Text) => text::parse(&bytes, pg_type.plain(), &self.settings.format)?,
+                (Some(bytes), Format::Text) => text::parse(&bytes, pg_type.plain(), &self.state.settings.format)?,
                 (Some(bytes), Format::Binary) => {
-                    binary::receive_in_session(&bytes, pg_type.plain(), &self.settings.format)?
+                    binary::receive_in_session(&bytes, pg_type.plain(), &self.state.settings.format)?
                 }
             });
         }
@@ -231,20 +247,20 @@ impl Session {
 
     /// Handles Describe of a portal: returns its columns with their formats, or `None` for NoData.
     pub async fn describe_portal(&mut self, name: &str) -> SqlResult<Option<Arc<[Field]>>> {
-        let fields = self.portals.get(name).ok_or_else(|| no_portal_error(name)).map(Portal::result_fields);
+        let fields = self.state.portals.get(name).ok_or_else(|| no_portal_error(name)).map(Portal::result_fields);
         self.abort_on_error(fields)
     }
 
     /// Announces that the rows of a portal that has not started will be read with [`crate::RowBatch::to_arrow`].
     pub fn request_batches(&mut self, name: &str) {
-        if let Some(portal) = self.portals.get_mut(name) {
+        if let Some(portal) = self.state.portals.get_mut(name) {
             portal.request_columnar_batches();
         }
     }
 
     /// Result formats of a portal, for encoding its rows.
     pub fn portal_formats(&self, name: &str) -> Vec<Format> {
-        self.portals.get(name).map(|portal| portal.formats.clone()).unwrap_or_default()
+        self.state.portals.get(name).map(|portal| portal.formats.clone()).unwrap_or_default()
     }
 
     /// Handles Execute. The caller then calls [`Session::next`] until it returns `None`. A `max_rows` of 0 means all
@@ -260,7 +276,7 @@ impl Session {
     /// [`Session::execute`] without the allocation; see [`Session::next_unboxed`].
     pub async fn execute_unboxed(&mut self, name: &str, max_rows: u32, last: bool) -> SqlResult<()> {
         // The portal is taken out while it runs, because it needs the whole session.
-        let portal = self.portals.remove(name);
+        let portal = self.state.portals.remove(name);
         self.begin_statement(portal.as_ref().map_or("", |portal| &portal.prepared.sql))?;
         let Some(mut portal) = portal else {
             self.abort_after_error(false);
@@ -272,9 +288,9 @@ impl Session {
                 portal.memory.set(0);
             }
             self.log().log_statement(&portal);
-            self.audit.begin_statement();
+            self.state.audit.begin_statement();
             portal.is_paged = max_rows > 0;
-            portal.savepoints = self.transaction.savepoint_count();
+            portal.savepoints = self.state.transaction.savepoint_count();
             // With a row limit the portal outlives this Execute, so its transaction ends only with Sync.
             match self.start_portal(&mut portal, last && max_rows == 0).await {
                 Ok(running) => portal.progress = PortalState::Running(Box::new(running)),
@@ -285,12 +301,12 @@ impl Session {
             portal.resumed_rows = Some(0);
             // A SET since the portal's last Execute may have changed TimeZone or another output format.
             if let PortalState::Running(running) = &mut portal.progress {
-                running.row_shape = self.settings.row_shape_with_current_formats(&running.row_shape);
+                running.row_shape = self.state.settings.row_shape_with_current_formats(&running.row_shape);
             }
         }
 
-        let runnable = self.transaction.check_not_failed().and_then(|()| portal.check_runnable(name));
-        self.portals.insert(name.to_owned(), portal);
+        let runnable = self.state.transaction.check_not_failed().and_then(|()| portal.check_runnable(name));
+        self.state.portals.insert(name.to_owned(), portal);
         self.abort_on_error(runnable)?;
 
         self.request_in_progress =
@@ -308,7 +324,7 @@ impl Session {
             return Ok(Some(step));
         }
 
-        let Some(mut portal) = self.portals.remove(&name) else { return Ok(None) };
+        let Some(mut portal) = self.state.portals.remove(&name) else { return Ok(None) };
         let mut step = match self.advance_portal(&mut portal, &mut left).await {
             Ok(step) => step,
             Err(error) => return Err(self.fail_portal(&name, portal, error)),
@@ -318,7 +334,7 @@ impl Session {
             portal.adjust_tag_row_count(step);
         }
 
-        self.portals.insert(name.clone(), portal);
+        self.state.portals.insert(name.clone(), portal);
         if !matches!(step, Some(Step::Done(_) | Step::Suspended | Step::Empty) | None) {
             self.request_in_progress = ClientRequestInProgress::Portal(name, left);
         }
@@ -329,7 +345,7 @@ impl Session {
     /// rollback; otherwise it is dropped.
     fn fail_portal(&mut self, name: &str, portal: Portal, error: SqlError) -> SqlError {
         if self.status() == TransactionStatus::Failed {
-            self.portals.insert(name.to_owned(), Portal { progress: PortalState::Failed, ..portal });
+            self.state.portals.insert(name.to_owned(), Portal { progress: PortalState::Failed, ..portal });
         }
         error
     }
@@ -337,7 +353,7 @@ impl Session {
     /// Ends a COPY FROM that has stored all its rows, so that the next response is its command tag.
     pub(crate) fn complete_copy_in(&mut self, tag: String) {
         let portal = match &mut self.request_in_progress {
-            ClientRequestInProgress::Portal(name, _) => self.portals.get_mut(name),
+            ClientRequestInProgress::Portal(name, _) => self.state.portals.get_mut(name),
             ClientRequestInProgress::Simple(queue) => queue.running_portal(),
             ClientRequestInProgress::Nothing | ClientRequestInProgress::Batch(_) => None,
         };
@@ -354,12 +370,12 @@ impl Session {
 
     /// Handles Close of a prepared statement. An unknown name is not an error.
     pub fn close_statement(&mut self, name: &str) {
-        self.prepared_statements.remove(name);
+        self.state.prepared_statements.remove(name);
     }
 
     /// Handles Close of a portal. An unknown name is not an error.
     pub fn close_portal(&mut self, name: &str) {
-        self.portals.remove(name);
+        self.state.portals.remove(name);
     }
 
     /// Handles Sync: commits an implicit transaction, or rolls it back after an error. The caller must report an error
@@ -368,7 +384,7 @@ impl Session {
         self.request_in_progress = ClientRequestInProgress::Nothing;
         self.copy_in = None;
 
-        if self.transaction.in_block() {
+        if self.state.transaction.in_block() {
             return Ok(());
         }
         self.persist_holdable_cursors().await?;

@@ -3,16 +3,15 @@
 //! `sql_port` frames the messages.
 
 pub(super) mod batch;
-mod extended;
+mod client;
+pub(super) mod extended;
 pub(super) mod function_call;
-pub(super) mod outbox;
 pub(super) mod output;
-pub(super) mod portal;
-pub(super) mod portals;
-pub(super) mod prepared_statements;
 mod preparer;
+pub(super) mod request;
+mod results;
 pub(super) mod revalidate;
 pub(super) mod simple;
+mod start;
 mod statement_log;
-pub(super) mod statement_memory;
 pub(super) mod step;

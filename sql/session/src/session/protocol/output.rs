@@ -2,10 +2,8 @@
 
 use pg::{Value, eval::value_bytes};
 
-use crate::{
-    plan::PlanKind,
-    session::{ClientRequestInProgress, Session},
-};
+use super::request::ClientRequestInProgress;
+use crate::{plan::PlanKind, session::Session};
 
 /// Approximate size in bytes of a batch of result rows. A statement can be retried until its first batch is sent.
 const RESULT_BATCH_BYTES: usize = 512 << 10;
@@ -49,11 +47,11 @@ impl RowBuffer {
 impl Session {
     /// Returns whether the statement whose rows are being sent may have committed writes, and so can no longer fail.
     pub fn may_have_committed(&mut self) -> bool {
-        if self.transaction.as_open_mut().is_some() {
+        if self.state.transaction.as_open_mut().is_some() {
             return false;
         }
         let portal = match &mut self.request_in_progress {
-            ClientRequestInProgress::Portal(name, _) => self.portals.get_mut(name),
+            ClientRequestInProgress::Portal(name, _) => self.state.portals.get_mut(name),
             ClientRequestInProgress::Simple(queue) => queue.running_portal(),
             ClientRequestInProgress::Nothing | ClientRequestInProgress::Batch(_) => None,
         };

@@ -10,19 +10,20 @@ use memory::Allocated;
 use pg::control::ControlStatement;
 use syntax::{Command, InnerStatement, PrepareStatement};
 
-use super::{
-    portal::{Portal, PreparedStatement, RunningStatement},
-    simple::trim_statement,
-    statement_memory::{StatementMemory, parse_tree_bytes},
-};
+use super::simple::trim_statement;
 use crate::{
     field::Field,
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
     session::{
-        StatementPreparer,
-        host::{function_host::severity_of, tables::StatementOrCursorMetadata},
+        host::function_host::severity_of,
+        parts::StatementPreparer,
+        state::{
+            portal::{Portal, RunningStatement},
+            prepared_statement::{PreparedStatement, StatementOrCursorMetadata},
+            statement_memory::{StatementMemory, parse_tree_bytes},
+        },
         transaction::as_of::explain_missing_table,
-        utility::{self, ClassifiedStatement, control::show_fields},
+        utility::{ClassifiedStatement, control::show_fields, parse_and_classify},
     },
 };
 
@@ -55,7 +56,7 @@ impl StatementPreparer<'_> {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
         }
         let allocated = Allocated::from_now();
-        let classified = utility::parse_and_classify(sql, &self.access.backend.database.name)?;
+        let classified = parse_and_classify(sql, &self.access.backend.database.name)?;
         let tree_bytes = allocated.bytes();
         let mut prepared = self.prepare_parsed_statement(sql.to_owned(), classified, declared.clone())?;
         prepared.memory.source_bytes += tree_bytes;
@@ -99,7 +100,7 @@ impl StatementPreparer<'_> {
         let prepared = self.analyze_and_plan_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
 
         // PostgreSQL shows the client's whole message as the text of a prepared statement.
-        let is_in_function = self.access.transaction.is_in_function();
+        let is_in_function = self.access.statement.is_in_function();
         let message = if is_in_function { outer.sql.clone() } else { self.access.backend.current_query() };
 
         let message_offset = outer.message_offset;
@@ -175,7 +176,7 @@ impl StatementPreparer<'_> {
     /// statement in the client's text.
     pub(crate) fn queue_analysis_notices(&mut self, prepared: &PreparedStatement, offset: u32) {
         let PlanKind::Query(statement) = &prepared.plan.kind else { return };
-        let is_in_function = self.access.transaction.is_in_function();
+        let is_in_function = self.access.statement.is_in_function();
         self.access.outbox.add_notices(statement.notices.iter().map(|notice| {
             let report = SqlError::located(notice.clone(), &prepared.sql).with_severity(severity_of(notice));
             if is_in_function { report.without_position() } else { report.shifted(offset) }

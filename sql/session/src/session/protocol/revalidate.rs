@@ -18,11 +18,17 @@ use catalog::{
 use memory::Allocated;
 use syntax::{Command, parse_one};
 
-use super::portal::{Portal, PortalResultDelivery, PreparedStatement, no_statement_error};
 use crate::{
     keyplan::KeyPlan,
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
-    session::{StatementPreparer, transaction::as_of::explain_missing_table},
+    session::{
+        parts::StatementPreparer,
+        state::{
+            portal::{Portal, PortalResultDelivery},
+            prepared_statement::{PreparedStatement, no_statement_error},
+        },
+        transaction::as_of::explain_missing_table,
+    },
 };
 
 /// Returns `catalog` as seen with the search path that was in effect at the portal's Bind or DECLARE. A query AS OF

@@ -2,66 +2,24 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use catalog::error::{SqlError, SqlResult};
+use catalog::error::SqlResult;
 use gateway::{backend::Backend, thread::yield_now};
 use syntax::{Command, check_no_parameters, split};
 
-use super::{
-    batch::Batch,
-    portal::{Portal, PortalState, PreparedStatement},
-};
+use super::request::{Batch, ClientRequestInProgress, SimpleQueryState, SimpleStatement};
 use crate::session::{
-    ClientRequestInProgress, Session, Step,
-    transaction::TransactionState,
-    utility::{self, ClassifiedStatement},
+    Session, Step,
+    state::{
+        portal::{Portal, PortalState},
+        prepared_statement::PreparedStatement,
+        transaction::TransactionState,
+    },
+    utility::{ClassifiedStatement, UtilityStatement, parse_and_classify},
 };
 
 /// After this many statements of one message the session yields to other tasks, since statements may finish without
 /// ever waiting.
 const STATEMENTS_PER_YIELD: usize = 64;
-
-/// The execution state of a Query message.
-pub struct SimpleQueryState {
-    /// Statements that have not started.
-    pending_statements: VecDeque<SimpleStatement>,
-    /// Whether the message has only one statement. Outside of a transaction, that is a transaction of its own.
-    has_one_statement: bool,
-    current_portal: Option<Portal>,
-    /// Whether the RowDescription of the running statement has been sent.
-    has_sent_row_description: bool,
-    /// The number of statements started so far.
-    started_statement_count: usize,
-    /// A statement's error that is held back until the client has been sent the statement's RowDescription.
-    deferred_error: Option<SqlError>,
-}
-
-/// One statement of a Query message.
-#[derive(Clone)]
-pub(crate) struct SimpleStatement {
-    sql: String,
-    pub(crate) parsed_statement: ClassifiedStatement,
-    /// The number of characters before the statement in its message, for error positions.
-    char_offset: u32,
-}
-
-impl SimpleQueryState {
-    /// Creates the queue of a Query message's statements, none of which has started.
-    pub(crate) fn from_statements(statements: impl IntoIterator<Item = SimpleStatement>) -> Self {
-        let unstarted: VecDeque<SimpleStatement> = statements.into_iter().collect();
-        SimpleQueryState {
-            has_one_statement: unstarted.len() == 1,
-            pending_statements: unstarted,
-            current_portal: None,
-            has_sent_row_description: false,
-            started_statement_count: 0,
-            deferred_error: None,
-        }
-    }
-
-    pub(crate) fn running_portal(&mut self) -> Option<&mut Portal> {
-        self.current_portal.as_mut()
-    }
-}
 
 /// A statement without the blanks around it and the semicolons at its end.
 pub(super) fn trim_statement(sql: &str) -> &str {
@@ -76,7 +34,7 @@ impl Session {
         self.begin_statement(sql)?;
         self.await_database_unless(|session| session.is_rollback_text(sql)).await?;
         // As in PostgreSQL, a Query message closes the unnamed portal.
-        self.portals.remove("");
+        self.state.portals.remove("");
 
         // A text that matches a cached plan needs no parsing.
         if let Some(portal) = self.preparer().portal_from_plan_cache(sql) {
@@ -94,13 +52,13 @@ impl Session {
 
         let queue = parse_query_message(&self.backend, sql);
         if queue.is_err() {
-            self.transaction.message_us = None;
+            self.state.transaction.message_us = None;
             self.abort_after_error(false);
         }
         let queue = Box::new(queue?);
 
         // Only a message that begins its own transaction can be retried as a whole.
-        let is_idle = matches!(self.transaction.state, TransactionState::Idle);
+        let is_idle = matches!(self.state.transaction.state, TransactionState::Idle);
         let statements = if is_idle && !queue.has_one_statement {
             queue.pending_statements.iter().cloned().collect()
         } else {
@@ -137,7 +95,7 @@ impl Session {
 
             if matches!(portal.progress, PortalState::New) {
                 self.log().log_statement(&portal);
-                self.audit.begin_statement();
+                self.state.audit.begin_statement();
                 let running = match self.start_portal(&mut portal, queue.has_one_statement).await {
                     // As in PostgreSQL, a query that fails while computing rows sends its RowDescription first.
                     Err(error)
@@ -168,9 +126,7 @@ impl Session {
 
             let step = self.advance_portal(&mut portal, &mut None).await?;
             match step {
-                Some(Step::Done(_) | Step::Empty) => {
-                    self.last_completed_simple_statement = Some(Arc::clone(&portal.prepared))
-                }
+                Some(Step::Done(_) | Step::Empty) => self.finished = Some(Arc::clone(&portal.prepared)),
                 _ => queue.current_portal = Some(portal),
             }
             self.request_in_progress = ClientRequestInProgress::Simple(queue);
@@ -183,7 +139,7 @@ impl Session {
         let Some(SimpleStatement { sql, parsed_statement: classified, char_offset }) =
             queue.pending_statements.pop_front()
         else {
-            if !self.transaction.in_block() {
+            if !self.state.transaction.in_block() {
                 self.persist_holdable_cursors().await?;
                 self.commit().await?;
             }
@@ -204,7 +160,7 @@ impl Session {
         let has_own_parameters = match &classified {
             ClassifiedStatement::Command(Command::Explain(explain)) => explain.is_generic,
             ClassifiedStatement::Command(command) => matches!(command, Command::Prepare(_) | Command::Define(_)),
-            ClassifiedStatement::Utility(statement) => statement.has_own_parameters(),
+            ClassifiedStatement::Utility(statement) => matches!(**statement, UtilityStatement::SetFromCurrent(_)),
         };
         let checked = if has_own_parameters { Ok(()) } else { check_no_parameters(&sql) };
         let planned = checked.and_then(|()| self.preparer().prepare_parsed_statement(sql, classified, Vec::new()));
@@ -222,19 +178,19 @@ impl Session {
         if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.has_one_statement) {
             let sql = trim_statement(&prepared.sql);
             let planner = &self.node.planner;
-            let scope = self.settings.plan_cache_lookup_context(&analysis.catalog);
+            let scope = self.state.settings.plan_cache_lookup_context(&analysis.catalog);
             planner.offer_simple(sql, &prepared.command, &prepared.plan, analysis, scope);
         }
 
-        let formats = self.portals.simple_formats(&prepared.command);
+        let formats = self.state.portals.simple_formats(&prepared.command);
         queue.current_portal = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });
         Ok(true)
     }
 
     /// Rolls back the implicit transaction after an error in a Query message.
     pub(crate) fn abort_implicit_transaction(&mut self) {
-        if !self.transaction.in_block() {
-            self.portals.close_unheld();
+        if !self.state.transaction.in_block() {
+            self.state.portals.close_unheld();
             self.rollback();
         }
     }
@@ -253,7 +209,7 @@ fn parse_query_message(backend: &Backend, sql: &str) -> SqlResult<SimpleQuerySta
         previous_begin = begin;
         let char_offset = u32::try_from(characters).unwrap_or(0);
 
-        let classified = utility::parse_and_classify(text, &backend.database.name).map_err(|error| {
+        let classified = parse_and_classify(text, &backend.database.name).map_err(|error| {
             // The parser has not seen the semicolon, so an error at the end of the input must name it instead.
             let has_semicolon = sql[begin + text.len()..].starts_with(';');
             let error = if has_semicolon { error.before_semicolon(text) } else { error };

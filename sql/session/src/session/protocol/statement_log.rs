@@ -9,10 +9,10 @@ use catalog::{
 use gateway::backend::SQL_LOG;
 use syntax::split;
 
-use super::portal::Portal;
 use crate::session::{
     SessionLog, audit,
     settings::{Settings, log_settings::LogClass},
+    state::portal::Portal,
 };
 
 /// Logs a line with the fields that identify the session.

@@ -7,24 +7,17 @@ use gateway::statement_statistics::{Run, StatementKey};
 use kv::critical_path::PathMark;
 
 use crate::{
-    keyplan::{self, KeyPlan},
+    keyplan,
     plan::{PlanKind, StatementPlan},
-    session::{SessionView, protocol::portal::PreparedStatement, settings::SEARCH_PATH_SETTING},
+    session::{
+        SessionView,
+        settings::definitions::SEARCH_PATH_SETTING,
+        state::{
+            portal::{ExecutedPlan, StatementStatsRecorder},
+            prepared_statement::PreparedStatement,
+        },
+    },
 };
-
-/// A run of a statement that is being measured.
-pub(crate) struct StatementStatsRecorder {
-    measured_statement: Arc<PreparedStatement>,
-    statement_start_time: kv::Instant,
-    /// The mark from which the run's round trips are counted.
-    round_trip_baseline: PathMark,
-    executed_plan: Option<ExecutedPlan>,
-}
-
-enum ExecutedPlan {
-    Key(Arc<KeyPlan>),
-    Executor(Arc<CachedPlan>),
-}
 
 impl StatementStatsRecorder {
     pub(crate) fn new(statement: Arc<PreparedStatement>, start_time: kv::Instant) -> Self {

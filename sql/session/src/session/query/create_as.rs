@@ -16,13 +16,17 @@ use ddl::{object::extension_members::check_member_relation, table::materialized:
 use futures::future::BoxFuture;
 use syntax::{Command, parse_one};
 
-use super::execute_arguments::Arguments;
-use super::explain::force_executor_plan;
-use crate::plan::StatementPlan;
-use crate::session::{
-    Session, TransactionAccess,
-    protocol::portal::{Portal, PreparedStatement, RunningStatement},
-    utility::command::SchemaStatement,
+use super::{execute_arguments::Arguments, explain::force_executor_plan};
+use crate::{
+    plan::StatementPlan,
+    session::{
+        Session, TransactionAccess,
+        state::{
+            portal::{Portal, RunningStatement},
+            prepared_statement::PreparedStatement,
+        },
+        utility::command::SchemaStatement,
+    },
 };
 
 /// The outcome of CREATE TABLE AS.
@@ -109,14 +113,14 @@ impl Session {
             return Ok(false);
         }
         // The answer comes from the cached catalog alone, so make sure that it is still current.
-        self.transaction.check_schema_current(&self.catalog)?;
+        self.state.transaction.check_schema_current(&self.catalog)?;
 
         let message = format!("relation \"{}\" already exists", name.name);
         if !table.if_not_exists {
             return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
         }
 
-        if let Some(pending) = self.transaction.as_open_mut().and_then(|open| open.pending.as_deref()) {
+        if let Some(pending) = self.state.transaction.as_open_mut().and_then(|open| open.pending.as_deref()) {
             check_member_relation(pending, name.schema.as_deref().unwrap_or_default(), &name.name)?;
         }
 

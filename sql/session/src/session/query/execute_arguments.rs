@@ -17,12 +17,15 @@ use pg::{
 };
 use syntax::ExecuteStatement;
 
-use super::{QueryOptions, past_source::for_execute};
+use super::{past_source::for_execute, running::QueryOptions};
 use crate::{
     plan::PlanKind,
     session::{
         Session,
-        protocol::portal::{Portal, PreparedStatement, RunningStatement},
+        state::{
+            portal::{Portal, RunningStatement},
+            prepared_statement::PreparedStatement,
+        },
     },
 };
 

@@ -23,12 +23,12 @@ use scalar::Env;
 use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, parse_one};
 
 use super::{
-    QueryOptions,
     create_as::{
         build_fill_insert, grant_owner_write_privileges, is_create_as_execute, over_past, set_table_access_control,
     },
     execute_arguments::Arguments,
     query_portal::BoundPlan,
+    running::QueryOptions,
 };
 use crate::{
     keyplan::{self, KeyPlan, explain::region_lines, run::Rows},
@@ -37,13 +37,10 @@ use crate::{
         Session, Step,
         audit::AuditAs,
         host::HostScope,
-        protocol::{
-            portal::{CommandTag, CursorOptions, Portal, PortalState, RunningStatement},
-            step::RowShape,
-        },
-        settings::{
-            COMPUTE_QUERY_ID_SETTING,
-            steering::{ADVICE_STASH_NAME_SETTING, ALWAYS_EXPLAIN_ADVICE_SETTING},
+        protocol::step::RowShape,
+        settings::definitions::{ADVICE_STASH_NAME_SETTING, ALWAYS_EXPLAIN_ADVICE_SETTING, COMPUTE_QUERY_ID_SETTING},
+        state::portal::{
+            CommandTag, CursorOptions, Portal, PortalState, RunningStatement, completed_statement_with_rows,
         },
     },
 };
@@ -71,9 +68,9 @@ impl Session {
             let datums = rows.into_iter().map(|row| values::datum(Value::Text(row), column_type));
             let datums = datums.collect::<SqlResult<Vec<Datum>>>()?;
 
-            let shape = Arc::new(RowShape { types: vec![column_type], settings: self.settings.format.clone() });
+            let shape = Arc::new(RowShape { types: vec![column_type], settings: self.state.settings.format.clone() });
             let rows = Rows { count: datums.len(), datums };
-            Ok(super::run::completed_statement_with_rows(shape, rows, CommandTag::Fixed("EXPLAIN".to_owned())))
+            Ok(completed_statement_with_rows(shape, rows, CommandTag::Fixed("EXPLAIN".to_owned())))
         })
     }
 
@@ -103,7 +100,7 @@ impl Session {
 
         // The explained statement installs its own counter of round trips. Restore that of an enclosing EXPLAIN
         // afterwards.
-        let outer_trips = self.transaction.round_trips.clone();
+        let outer_trips = self.statement.round_trips.clone();
         let queries = match &explain.inner.command {
             Command::Utility(parsed) => Box::pin(self.explain_create_as(parsed, explain, types, params)).await,
             // A key plan needs the values of its parameters.
@@ -113,7 +110,7 @@ impl Session {
             }
             _ => self.explain_inner_statement(&explain.inner, types, Arguments::of(params), explain.options).await,
         };
-        self.transaction.round_trips = outer_trips;
+        self.statement.round_trips = outer_trips;
 
         // Unused sequence values are given back even if the statement has failed.
         let cleanup = self.transaction().return_unused_sequence_values();
@@ -257,8 +254,9 @@ impl Session {
                 Some(("Planning Time", Property::Time(planning_time))),
                 options.analyze.then_some(("Execution Time", Property::Time(time))),
             ];
-            let settings =
-                options.settings.then(|| ("Settings", Property::Pairs(self.settings.non_default_planner_settings())));
+            let settings = options
+                .settings
+                .then(|| ("Settings", Property::Pairs(self.state.settings.non_default_planner_settings())));
             let summary = summary.into_iter().flatten().filter(|_| options.summary);
             let query_id = query_id.map(|id| ("Query Identifier", Property::Integer(id)));
             ExplainQuery { plan, summary: settings.into_iter().chain(query_id).chain(advice).chain(summary).collect() }
@@ -268,10 +266,10 @@ impl Session {
 
     /// Returns whether EXPLAIN VERBOSE shows the query id. By default it does if something makes use of query ids.
     fn shows_query_id(&self) -> bool {
-        match self.settings.show(COMPUTE_QUERY_ID_SETTING) {
+        match self.state.settings.show(COMPUTE_QUERY_ID_SETTING) {
             Ok("auto") => {
                 self.catalog.current().counts_statements()
-                    || self.settings.show(ADVICE_STASH_NAME_SETTING).is_ok_and(|name| !name.is_empty())
+                    || self.state.settings.show(ADVICE_STASH_NAME_SETTING).is_ok_and(|name| !name.is_empty())
             }
             value => matches!(value, Ok("on")),
         }
@@ -288,7 +286,7 @@ impl Session {
         let start_time = self.gateway.config().clock.now();
         let trips = RoundTrips::default();
         let mut executor = if options.analyze {
-            self.transaction.round_trips = Some(trips.clone());
+            self.statement.round_trips = Some(trips.clone());
             let query_options =
                 QueryOptions { plan, view, instruments: true, audit_as: AuditAs::Explained, ..QueryOptions::default() };
             let mut running = self.start_query(query, parameters.to_vec(), query_options)?;
@@ -305,7 +303,7 @@ impl Session {
             }
             executor::check_replica_identities(&plan, &self.snapshot())?;
             let reader = self.guard().block_on(self.transaction().reader())??;
-            let spill = self.transaction.cumulative.spill.clone();
+            let spill = self.state.transaction.spill.clone();
             Executor::start(plan, parameters.to_vec(), Some(reader), spill, Demand::All)
         };
         let time = time_since(&self.gateway, start_time);
@@ -323,7 +321,9 @@ impl Session {
 
         let constraints = PlanConstraints { steering: &plan.steering, catalog: query.catalog() };
         let mut advice = Properties::new();
-        if plan.steering.has_advice() && (options.plan_advice || self.settings.is_on(ALWAYS_EXPLAIN_ADVICE_SETTING)) {
+        if plan.steering.has_advice()
+            && (options.plan_advice || self.state.settings.is_on(ALWAYS_EXPLAIN_ADVICE_SETTING))
+        {
             advice.push(("Supplied Plan Advice", Property::Paragraph(constraints.feedback(&plan))));
         }
         if options.plan_advice
@@ -379,7 +379,7 @@ impl Session {
         options: Options,
     ) -> SqlResult<ExplainedQuery> {
         let now_us = self.view().transaction_start_us();
-        let settings = self.settings.format.clone();
+        let settings = self.state.settings.format.clone();
         let env = Env { row: &[], params: &portal.params, now_us, settings: &settings };
         let mut plan = keyplan::explain::node(key_plan, self.gateway.client(), &self.snapshot(), &env).await?;
         if options.costs {
@@ -395,7 +395,7 @@ impl Session {
             return Ok(ExplainedQuery { plan, execution_time: Duration::ZERO, round_trips: trips, advice: Vec::new() });
         }
 
-        self.transaction.round_trips = Some(trips.clone());
+        self.statement.round_trips = Some(trips.clone());
         portal.progress = PortalState::Running(Box::new(self.start_portal(&mut portal, false).await?));
         let tag = loop {
             match self.advance_portal(&mut portal, &mut None).await? {

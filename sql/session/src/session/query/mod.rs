@@ -9,27 +9,27 @@ pub(super) mod counted_run;
 pub(super) mod create_as;
 pub(super) mod execute_arguments;
 mod explain;
+mod key_plans;
 mod past_source;
 pub(super) mod query_portal;
 pub(super) mod remote_rows;
 pub(super) mod run;
+pub(super) mod running;
 mod speculation;
 
 use std::{borrow::Cow, cell::RefCell, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, Table,
+    Table,
     error::{SqlError, SqlResult},
 };
 use executor::{
     Executor,
-    execution::Demand,
-    plan_cache::{CachedPlan, CachedQuery, PlanCacheMode, PlanMaker, PlanSettings},
+    plan_cache::{CachedPlan, CachedQuery, PlanMaker, PlanSettings},
 };
-use pg::{CallScope, Runtime, Value};
+use pg::{Runtime, Value};
 use planner::{
     PlanRequest,
-    advice::Steering,
     plan::{ColumnarMode, Plan},
 };
 use proto::Timestamp;
@@ -37,58 +37,11 @@ use table::reader::Reader;
 
 use super::{
     Session,
-    audit::AuditAs,
     host::{HostScope, SessionHost},
     transaction::serializable::add_enums_to_read_set,
 };
 
-/// Options for running a query. By default it takes its own snapshot and is read to its end.
-#[derive(Default)]
-pub(super) struct QueryOptions {
-    /// The calling statement's snapshot, for a query of a function that is not VOLATILE.
-    pub reader: Option<Reader>,
-    /// The transaction as it was when the statement began, if something may have written since.
-    pub view: Option<kv::Txn>,
-    /// Whether the query takes a fresh snapshot at every isolation level, as a foreign key's action does.
-    pub reads_latest: bool,
-    /// The enclosing function and trigger calls.
-    pub scope: CallScope,
-    /// How many rows the caller will ask for.
-    pub demand: Demand,
-    /// The plan for these parameters, if the caller has made it and taken its locks.
-    pub plan: Option<Arc<CachedPlan>>,
-    /// The choice of plans, unless the setting `plan_cache_mode` makes it.
-    pub plan_cache_mode: Option<PlanCacheMode>,
-    /// Whether to measure the plan's nodes, for EXPLAIN ANALYZE.
-    pub instruments: bool,
-    /// Whether the query may run COMMIT: it is a CALL or DO outside of a transaction block.
-    pub may_commit: bool,
-    /// Whether the caller takes the columnar engine's batches as they are.
-    pub takes_batches: bool,
-    /// The settings and advice for a statement of a client or a function, which may have stashed advice. `None` for
-    /// those of the session.
-    pub steering: Option<Steering>,
-    /// How the audit log shows the query.
-    pub audit_as: AuditAs,
-}
-
-/// A query that has started. After an error it must be dropped.
-pub struct RunningQuery {
-    pub query: Arc<CachedQuery>,
-    pub executor: Executor,
-    reader: Reader,
-    /// The catalog at the query's start, if the query scans a system table.
-    initial_catalog: Option<Arc<CatalogSnapshot>>,
-    caller_context: CallScope,
-    allows_transaction_control: bool,
-    /// The number of rows returned so far.
-    row_count: u64,
-    is_exhausted: bool,
-    /// The error of a row that was computed before anybody asked for it. The next fetch fails with it.
-    pub deferred_error: Option<Box<SqlError>>,
-    /// Whether the query's rows may be computed before they are asked for, once that has been determined.
-    pub may_read_ahead: Option<bool>,
-}
+pub(super) use self::running::{QueryOptions, RunningQuery};
 
 /// Makes a plan for a query when the plan cache has no suitable one.
 struct SessionPlanMaker<'a> {
@@ -206,15 +159,15 @@ impl Session {
     ) -> SqlResult<Arc<CachedPlan>> {
         let read_ts = match &options.reader {
             Some(reader) => reader.main().read_ts_taken(),
-            None => self.transaction.as_open_mut().and_then(|open| open.fixed_snapshot()),
+            None => self.state.transaction.as_open_mut().and_then(|open| open.fixed_snapshot()),
         };
 
-        let parsed_settings = self.settings.parsed;
+        let parsed_settings = self.state.settings.parsed;
         let columnar = match parsed_settings.columnar {
             ColumnarMode::Auto if options.takes_batches => ColumnarMode::AutoForBatches,
             mode => mode,
         };
-        let steering = options.steering.as_ref().unwrap_or(self.settings.steering()).clone();
+        let steering = options.steering.as_ref().unwrap_or(self.state.settings.steering()).clone();
         let settings = &PlanSettings { columnar, wanted_rows: options.demand.rows(), steering };
 
         let mut maker = SessionPlanMaker {
@@ -232,7 +185,7 @@ impl Session {
         // The cached plan assumes a current snapshot. If it is wrong for this one, make a plan that is not cached.
         let has_newer_index =
             |table| matches!(query.catalog().readable_at(table, read_ts), Cow::Owned(older) if older != *table);
-        let has_dead_rows = maker.session.transaction.key_lookup_may_miss_rows(&plan.scanned, query.catalog());
+        let has_dead_rows = maker.session.state.transaction.key_lookup_may_miss_rows(&plan.scanned, query.catalog());
         let missing_indexes = match &options.reader {
             Some(reader) => maker.session.indexes_built_after_reader(reader, &plan.scanned),
             None => Vec::new(),
@@ -253,7 +206,7 @@ impl Session {
     /// Returns the indexes that the transaction has built on the uncommitted ones of `tables` since `reader` was made,
     /// as (storage id, index id). A STABLE function has the reader of its caller, but the current catalog.
     fn indexes_built_after_reader(&mut self, reader: &Reader, tables: &[Table]) -> Vec<(u64, u32)> {
-        let Some(open) = self.transaction.as_open_mut() else { return Vec::new() };
+        let Some(open) = self.state.transaction.as_open_mut() else { return Vec::new() };
         let Some(pending) = &open.pending else { return Vec::new() };
 
         let mut indexes = Vec::new();
@@ -269,7 +222,7 @@ impl Session {
     /// Fails with 0A000 if the transaction has rewritten or refreshed one of `tables` since `reader` was made. The
     /// reader would find the new storage empty, which is right only after CREATE TABLE and TRUNCATE.
     fn check_not_rewritten_since(&mut self, reader: &Reader, tables: &[Table]) -> SqlResult<()> {
-        let Some(open) = self.transaction.as_open_mut() else { return Ok(()) };
+        let Some(open) = self.state.transaction.as_open_mut() else { return Ok(()) };
         let Some(pending) = &open.pending else { return Ok(()) };
 
         for table in tables {
@@ -333,7 +286,7 @@ impl Session {
         }
 
         self.transaction().check_query_access_mode(&query)?;
-        self.transaction.routines.check_rewrite_trigger_query(&query, &plan.plan)?;
+        self.statement.check_rewrite_trigger_query(&query, &plan.plan)?;
         query.check_populated()?;
         if let Some(reader) = &options.reader {
             self.check_not_rewritten_since(reader, &plan.scanned)?;
@@ -360,12 +313,13 @@ impl Session {
             access.make_readable(&plan.locks, &mut reader).await.map(|()| reader)
         })??;
 
-        let is_outdated = options.reads_latest && self.transaction.isolation(&self.settings)?.keeps_snapshot();
+        let is_outdated =
+            options.reads_latest && self.state.transaction.isolation(&self.state.settings)?.keeps_snapshot();
         let reader = if is_outdated { reader.at_fresh_snapshot() } else { reader };
 
         // A function may have changed the limit since the client's statement began.
         self.apply_temp_file_limit();
-        let spill = self.transaction.cumulative.spill.clone();
+        let spill = self.state.transaction.spill.clone();
         let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);
         if options.instruments {
             executor.state.instrumentation.resize_with(plan.plan.node_count, Default::default);
@@ -418,7 +372,7 @@ impl RunningQuery {
         work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
         let RunningQuery { query, executor, reader, initial_catalog, caller_context, .. } = self;
-        session.transaction.active_queries.push(Arc::clone(query));
+        session.statement.active_queries.push(Arc::clone(query));
 
         let scope = HostScope {
             query: Some(query),
@@ -430,7 +384,7 @@ impl RunningQuery {
         let result =
             session.with_runtime(query.statement().catalog(), scope, |host, runtime| work(executor, host, runtime));
 
-        session.transaction.active_queries.pop();
+        session.statement.active_queries.pop();
         result
     }
 

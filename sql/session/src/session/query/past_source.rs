@@ -34,11 +34,10 @@ use syntax::{AsOfTime, Command, as_of_scope::as_whole_query};
 use crate::{
     plan::{PlanKind, StatementPlan},
     session::{
-        Session, StatementPreparer,
-        protocol::{
-            portal::{Portal, PreparedStatement},
-            revalidate::without_as_of,
-        },
+        Session,
+        parts::StatementPreparer,
+        protocol::revalidate::without_as_of,
+        state::{portal::Portal, prepared_statement::PreparedStatement},
     },
 };
 
@@ -106,8 +105,9 @@ impl Session {
     /// Returns the tree of a query or write that has to run with a source for each table of the past. Returns `None` if
     /// it is to be a transaction of the past.
     fn needs_past_tables(&mut self, prepared: &PreparedStatement) -> Option<ParsedStatement> {
-        let has_begun = self.transaction.as_open_mut().is_some_and(|open| open.txn.is_some() || open.pending.is_some());
-        if matches!(prepared.command, Command::AsOf(..)) && !has_begun && !self.transaction.in_block() {
+        let has_begun =
+            self.state.transaction.as_open_mut().is_some_and(|open| open.txn.is_some() || open.pending.is_some());
+        if matches!(prepared.command, Command::AsOf(..)) && !has_begun && !self.state.transaction.in_block() {
             return None;
         }
         with_past_tables(&prepared.sql)
@@ -165,15 +165,15 @@ impl Session {
 
     /// After PREPARE, finds the parameters and result columns of the statement `name` if it reads the past. If that
     /// fails, the statement is removed.
-    pub(super) async fn describe_prepared_as_of(&mut self, name: &str) -> SqlResult<()> {
-        let Some(old) = self.prepared_statements.get(name).filter(|old| old.plan.as_of.is_some()).cloned() else {
+    pub(crate) async fn describe_prepared_as_of(&mut self, name: &str) -> SqlResult<()> {
+        let Some(old) = self.state.prepared_statements.get(name).filter(|old| old.plan.as_of.is_some()).cloned() else {
             return Ok(());
         };
 
         match self.describe_as_of(PreparedStatement::clone(&old)).await {
-            Ok(described) => self.prepared_statements.replace(&old, &Arc::new(described)),
+            Ok(described) => self.state.prepared_statements.replace(&old, &Arc::new(described)),
             Err(error) => {
-                self.prepared_statements.remove(name);
+                self.state.prepared_statements.remove(name);
                 return Err(error.shifted(old.sql_offset));
             }
         }

@@ -16,10 +16,9 @@ use executor::{
     plan_cache::{CachedPlan, CachedQuery},
 };
 use pg::{CursorMotion, Value, WriteKind};
-use planner::plan::Plan;
-use table::{reader::Reader, spill::SpillSpace};
+use table::spill::SpillSpace;
 
-use super::{QueryOptions, RunningQuery};
+use super::running::{ExecutorRowSource, QueryOptions, RunningQuery};
 use crate::{
     plan::QueryStatement,
     session::{
@@ -27,11 +26,9 @@ use crate::{
         audit::AuditAs,
         cursor::scroll::CursorRows,
         host::HostScope,
-        protocol::{
-            output::RowBuffer,
-            portal::{
-                CommandTag, Portal, PortalResultDelivery, RowSource, RuleActionRowsDestination, RunningStatement,
-            },
+        protocol::output::RowBuffer,
+        state::portal::{
+            CommandTag, Portal, PortalResultDelivery, RowSource, RuleActionRowsDestination, RunningStatement,
         },
     },
 };
@@ -40,16 +37,6 @@ use crate::{
 const EXPECTED_CURSOR_ROWS: u64 = 1000;
 /// `pg_type.oid` of aclitem and of its array, which have no binary form.
 const ACLITEM_TYPE_OIDS: [u32; 2] = [1033, 1034];
-
-/// A portal's source of rows from the executor: the running query, and the rows that it has already produced.
-pub(crate) struct ExecutorRowSource {
-    pub query: Arc<CachedQuery>,
-    /// The running query; `None` once it has returned all its rows, unless its executor is reversible.
-    pub running: Option<RunningQuery>,
-    pub rows: CursorRows,
-    /// For a cursor within its transaction: its plan and its view of the tables, which WHERE CURRENT OF consults.
-    pub scan: Option<Box<(Arc<Plan>, Reader)>>,
-}
 
 /// A portal's parameter values and chosen plan, once its tables are locked.
 #[derive(Clone, Default)]
@@ -140,7 +127,7 @@ impl ExecutorRowSource {
                 Ok(buffer.push(executor.row().take(width).cloned()) && *left > 0)
             })?;
             // The rows may reach the client only if their tables' definitions were still current after the read.
-            session.transaction.check_schema_current(&session.catalog)?;
+            session.state.transaction.check_schema_current(&session.catalog)?;
             if !is_exhausted {
                 return Ok(());
             }
@@ -183,7 +170,7 @@ impl ExecutorRowSource {
         })?;
 
         // The rows may reach the client only if their tables' definitions were still current after the read.
-        session.transaction.check_schema_current(&session.catalog)
+        session.state.transaction.check_schema_current(&session.catalog)
     }
 
     /// Moves a cursor to a position that it has passed. As in PostgreSQL, a reversible one that `may_rewind` starts
@@ -263,7 +250,7 @@ impl ExecutorRowSource {
         running.finish(session)?;
         session.transaction().return_unused_sequence_values()?;
         // The stored rows are valid only if their tables' definitions were still current after the read.
-        session.transaction.check_schema_current(&session.catalog)
+        session.state.transaction.check_schema_current(&session.catalog)
     }
 
     /// Stores the rows of a cursor that outlives its transaction. As in PostgreSQL, a reversible one computes all of
@@ -326,7 +313,7 @@ impl Session {
         let demand = portal.expected_row_demand();
         let takes_batches = portal.accepts_columnar_batches(statement);
         let steering =
-            Some(self.settings.steering_for(self.snapshot().configuration(), || portal.prepared.query_id())?);
+            Some(self.state.settings.steering_for(self.snapshot().configuration(), || portal.prepared.query_id())?);
         let options = QueryOptions { demand, takes_batches, steering, ..QueryOptions::default() };
         let plan = self.choose_plan(portal.query_to_run(query), &parameters, &options)?;
         Ok(BoundPlan { plan: Some(plan), parameters, view: None })
@@ -342,11 +329,9 @@ impl Session {
         single: bool,
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
-        let mut result = RunningStatement::new(self.settings.result_row_shape(&portal.plan), CommandTag::Select);
-        let mut rows = CursorRows::new(
-            portal.cursor.map_or(Some(false), |cursor| cursor.scroll),
-            &self.transaction.cumulative.spill,
-        );
+        let mut result = RunningStatement::new(self.state.settings.result_row_shape(&portal.plan), CommandTag::Select);
+        let mut rows =
+            CursorRows::new(portal.cursor.map_or(Some(false), |cursor| cursor.scroll), &self.state.transaction.spill);
 
         // Rules can make several queries of one statement. The client gets the rows of at most one of them.
         let mut shown_index = statement.main.filter(|_| portal.plan.fields.is_some());
@@ -354,7 +339,7 @@ impl Session {
             && let Some((index, fields)) = statement.select_action()?
         {
             let types = fields.iter().map(|field| field.column_type).collect();
-            result.row_shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
+            result.row_shape = Arc::new(RowShape { types, settings: self.state.settings.format.clone() });
             shown_index = Some(index);
             portal.rule_rows = RuleActionRowsDestination::Returned(fields);
         }
@@ -395,7 +380,7 @@ impl Session {
             // Any other query runs to its end now, and its rows are stored.
             let writes = &mut running.executor.state.writes;
             writes.commit_follows = single && !is_retry && statement.queries.len() == 1;
-            writes.is_repeatable = writes.commit_follows && self.transaction.is_portal_retry_safe(portal);
+            writes.is_repeatable = writes.commit_follows && self.is_portal_retry_safe(portal);
 
             let is_main = statement.main == Some(index);
             let keeps_rows = shown_index == Some(index);
@@ -417,7 +402,7 @@ impl Session {
 
         if let Some(query) = shown_index.and_then(|index| statement.queries.get(index)) {
             let query = Arc::clone(query);
-            let space = &self.transaction.cumulative.spill;
+            let space = &self.state.transaction.spill;
             let source = match (streamed_query, portal.cursor) {
                 (Some(running), Some(cursor)) => ExecutorRowSource::for_cursor(query, running, cursor.scroll, space),
                 (running, _) => ExecutorRowSource { query, running, rows, scan: None },
@@ -455,7 +440,7 @@ impl Session {
         if let Some(query) = source.running.as_mut().filter(|query| query.executor.has_batches()) {
             let batch = query.with_executor(self, |executor, host, _| executor.next_batch(host))?;
             // The rows may reach the client only if their tables' definitions were still current after the read.
-            self.transaction.check_schema_current(&self.catalog)?;
+            self.state.transaction.check_schema_current(&self.catalog)?;
             let Some((batch, types)) = batch else {
                 query.finish(self)?;
                 source.running = None;
@@ -471,11 +456,11 @@ impl Session {
         }
 
         let mut buffer = RowBuffer::default();
-        let generation = self.settings.generation;
+        let generation = self.state.settings.generation;
         source.read_rows(self, &mut max_rows.map_or(i64::MAX, |max_rows| max_rows as i64), &mut buffer)?;
         // A function of the query may have changed an output format, such as TimeZone.
-        if self.settings.generation != generation {
-            running.row_shape = self.settings.row_shape_with_current_formats(&running.row_shape);
+        if self.state.settings.generation != generation {
+            running.row_shape = self.state.settings.row_shape_with_current_formats(&running.row_shape);
         }
 
         running.is_drained = source.is_at_end();

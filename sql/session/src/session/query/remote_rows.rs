@@ -11,7 +11,7 @@ use pg::{CallScope, Value, tree::Column};
 use planner::advice::{PlanMethod, Steering};
 use table::spill::RowStore;
 
-use super::QueryOptions;
+use super::running::QueryOptions;
 use crate::session::{Session, audit::AuditAs, transaction::savepoint::exception_block_savepoint_name};
 
 /// A statement of a subscription, which keeps its analysis and its plan from one run to the next.
@@ -62,7 +62,7 @@ impl Session {
         sink: &mut dyn FnMut(Vec<Value>) -> bool,
     ) -> SqlResult<u64> {
         let query = statement.analyze_and_lock(self).map_err(SqlError::without_position)?;
-        let mut store = RowStore::new(&self.transaction.cumulative.spill);
+        let mut store = RowStore::new(&self.state.transaction.spill);
         for row in rows {
             store.push(row)?;
         }

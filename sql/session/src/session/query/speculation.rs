@@ -6,14 +6,17 @@ use catalog::{Table, error::SqlResult, store::rows_of};
 use futures::future::{BoxFuture, join};
 use kv::PrefetchPlan;
 use scalar::Env;
-use table::write::{locking, recorder::ChangeRecorder};
+use table::write::locking;
 
 use super::query_portal::BoundPlan;
 use crate::{
     plan::{ConstraintChecks, PlanKind},
     session::{
         Session,
-        protocol::portal::{Portal, RunningStatement},
+        state::{
+            mark::Undo,
+            portal::{Portal, RunningStatement},
+        },
     },
 };
 
@@ -26,13 +29,13 @@ impl Session {
         single: bool,
     ) -> Option<u64> {
         // On a standby each read needs a snapshot, at which the catalog is checked.
-        if self.settings.parsed.in_hot_standby {
+        if self.state.settings.parsed.in_hot_standby {
             return None;
         }
 
         // To speculate is to run on rows that may be stale, and validate them afterwards. That suits writes without
         // uncommitted DDL, and reads of current data in a block. A read that has its snapshot takes one round anyway.
-        let open = self.transaction.as_open_mut().filter(|_| portal.cursor.is_none())?;
+        let open = self.state.transaction.as_open_mut().filter(|_| portal.cursor.is_none())?;
         let is_current_read = open.explicit && !open.past_read.reads_nearest && !portal.is_paged;
         let keeps_snapshot = open.isolation.keeps_snapshot();
         if open.pending.is_some() || !(portal.plan.writes || (is_current_read && !keeps_snapshot)) {
@@ -46,7 +49,7 @@ impl Session {
         match (&portal.plan.kind, portal.plan.queries()) {
             (PlanKind::Key(plan), _) => plan.admit_speculation(single, checks_keys, keeps_snapshot, &catalog, client),
             // After `setseed`, a second run would get other values from `random`.
-            (_, [query]) if (query.writes || !portal.is_paged) && !self.transaction.routines.is_seeded => {
+            (_, [query]) if (query.writes || !portal.is_paged) && !self.state.settings.is_seeded => {
                 bound.plan.as_ref()?.admit_speculation(query, portal.plan.writes, single, &catalog, client)
             }
             _ => None,
@@ -86,7 +89,7 @@ impl Session {
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let is_whole_txn = single && self.ensure_open_transaction()?.txn.is_none();
-            let (txn, Some(speculation)) = self.transaction().speculate(hash, is_whole_txn).await? else {
+            let Some(speculation) = self.transaction().speculate(hash, is_whole_txn).await? else {
                 return self.start_plan(portal, bound, single, false).await;
             };
 
@@ -95,18 +98,15 @@ impl Session {
                 speculation.prefetch(plan);
             }
 
-            // Note all that a failed speculation must restore.
-            let checkpoint = self.take_retry_checkpoint();
-            let deferred = self.ensure_open_transaction()?.deferred.lock().place();
-            let noted_catalog = ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default();
-            let counters = Arc::clone(&self.transaction.cumulative.counters);
-            let depth = self.transaction.savepoint_count();
+            let mark = self.mark(Undo::Speculation);
+            let counters = Arc::clone(&self.state.transaction.cumulative.counters);
+            let depth = self.state.transaction.savepoint_count();
             counters.begin_subtransaction(depth + 1);
             let draws = self.backend.sequences.speculate();
 
             // Limit the speculative run's time, and restore the statement's own deadline afterwards.
             let run_deadline = self.gateway.config().clock.now() + kv::Speculation::MAX_RUN_TIME;
-            let deadline = self.statement_deadline;
+            let deadline = self.statement.deadline;
             self.set_statement_deadline(Some(deadline.map_or(run_deadline, |deadline| deadline.min(run_deadline))));
             let result: SqlResult<_> = async {
                 // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has
@@ -137,16 +137,11 @@ impl Session {
             speculation.undo().await?;
             draws.undo();
             counters.discard_subtransaction();
-            self.discard_notices_since(&checkpoint);
-            self.transaction.nextval_calls = 0;
-            let open = self.ensure_open_transaction()?;
-            open.deferred.lock().roll_back_to(&deferred);
+            self.undo_since(&mark);
+            self.statement.nextval_calls = 0;
             // An optimistic run checks for conflicts since the start timestamp, so it needs a current one.
-            if is_whole_txn && let Some(old_txn) = open.txn.take() {
+            if is_whole_txn && let Some(old_txn) = self.ensure_open_transaction()?.txn.take() {
                 old_txn.rollback();
-            }
-            if let Some(recorder) = ChangeRecorder::of(&txn) {
-                recorder.roll_back_to(noted_catalog.clone());
             }
 
             self.backend.cancel.check()?;

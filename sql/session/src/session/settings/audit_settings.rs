@@ -1,6 +1,6 @@
 //! The settings of the audit log, which have pgaudit's names. Pure logic, without I/O.
 
-pub(crate) use catalog::configuration::audit::{AuditClass, CLASS_WORDS, CLASSES_SETTING, union_of_classes};
+pub(crate) use catalog::configuration::audit::{AuditClass, CLASS_WORDS, CLASSES_SETTING};
 use catalog::{configuration::audit::AuditClasses, error::Severity};
 
 /// The beginning of the names of all audit settings.

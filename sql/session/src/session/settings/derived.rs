@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use catalog::CatalogSnapshot;
+use catalog::{CatalogSnapshot, types::values::to_epoch};
 use gateway::table_locks::TableLockRequest;
 use table::write::locking;
 
-use super::Settings;
+use super::store::Settings;
 use crate::{
     plan::{CacheScope, StatementPlan},
     session::RowShape,
@@ -37,4 +37,14 @@ impl Settings {
     pub(crate) fn table_lock_request(&self, sql: &str) -> TableLockRequest {
         TableLockRequest { wait: true, timeout: self.parsed.lock_timeout, label: locking::label(sql) }
     }
+
+    /// Returns the session's time, in microseconds since 1970.
+    pub(crate) fn now_us(&self) -> i64 {
+        self.format.clock.as_ref().map_or(self.format.now_us, |clock| to_unix_us(clock.now()))
+    }
+}
+
+/// Converts a time of a [`pg::session_snapshot::SessionClock`] to microseconds since 1970.
+pub(crate) fn to_unix_us(time: i64) -> i64 {
+    time - to_epoch(0)
 }

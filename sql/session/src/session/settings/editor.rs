@@ -7,11 +7,17 @@ use gateway::config::{ClientAccess, Startup};
 use pg::settings::{SetStatement, parse_bool};
 
 use super::{
-    SEARCH_PATH_SETTING, SEED_SETTING, SESSION_AUTHORIZATION_SETTING, TEXT_SEARCH_CONFIG_SETTING, as_role_setting_name,
-    audit_settings::is_audit_setting, descriptions::guc_flags_of, identity::resolve_text_search_config,
-    ignored_setting_default, start_options, values::parse_seed,
+    audit_settings::is_audit_setting,
+    definitions::{
+        SEARCH_PATH_SETTING, SEED_SETTING, SESSION_AUTHORIZATION_SETTING, TEXT_SEARCH_CONFIG_SETTING,
+        as_role_setting_name, ignored_setting_default, is_transaction_mode_setting,
+    },
+    descriptions::guc_flags_of,
+    identity::resolve_text_search_config,
+    start_options,
+    values::parse_seed,
 };
-use crate::session::{SettingsEditor, audit, functions::is_transaction_mode_setting, transaction};
+use crate::session::{SettingsEditor, audit, transaction::control::in_implicit_block};
 
 impl SettingsEditor<'_> {
     /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
@@ -98,9 +104,8 @@ impl SettingsEditor<'_> {
                 Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("parameter \"{name}\" cannot be reset")))
             }
             (Some(name), Some(value)) if is_transaction_mode_setting(name) => {
-                let applies = self.transaction.in_block()
-                    || self.transaction.is_in_function()
-                    || transaction::in_implicit_block(self.backend);
+                let applies =
+                    self.transaction.in_block() || self.statement.is_in_function() || in_implicit_block(self.backend);
                 self.transaction().set_mode_from_setting(name, value, applies)
             }
             (Some(name), value) => self.assign_setting(name, value, set.local),
@@ -140,7 +145,7 @@ impl SettingsEditor<'_> {
         }
 
         if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED_SETTING)) {
-            self.transaction.set_random_seed(parse_seed(value)?)?;
+            self.set_random_seed(parse_seed(value)?)?;
         }
 
         // A plain SET inside a function outlasts that function's own SET clause for the same name.
@@ -194,7 +199,7 @@ impl SettingsEditor<'_> {
         if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
             let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
             self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-            self.transaction.note_irreversible_effect();
+            self.statement.note_irreversible_effect();
         }
     }
 
@@ -214,5 +219,13 @@ impl SettingsEditor<'_> {
 
         self.transaction.update_timeout_timer(self.settings, self.gateway, self.backend);
         self.outbox.add_parameter_changes(changes);
+    }
+
+    /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.
+    pub(crate) fn set_random_seed(&mut self, seed: f64) -> SqlResult<()> {
+        pg::Builtin::seed_random(seed)?;
+        self.settings.is_seeded = true;
+        self.statement.note_irreversible_effect();
+        Ok(())
     }
 }

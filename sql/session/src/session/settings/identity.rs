@@ -7,38 +7,25 @@
 //! The first two steps are settings, so a rollback undoes them. The last step lasts until the SECURITY DEFINER function
 //! returns. Roles are remembered by oid, so a session never switches to a new role that reuses a name.
 
+use std::sync::Arc;
+
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, Roles,
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
+    snapshot::SessionRoles,
 };
 use pg::settings::Assignment;
 
 use super::{
-    ROLE_SETTING, SessionIdentity, Settings, TEXT_SEARCH_CONFIG_SETTING, as_role_setting_name,
-    audit_settings::is_audit_setting, needs_superuser,
+    audit_settings::is_audit_setting,
+    definitions::{
+        IS_SUPERUSER_SETTING, POSITIONS, ROLE_SETTING, SESSION_AUTHORIZATION_SETTING, TEXT_SEARCH_CONFIG_SETTING,
+        as_role_setting_name, needs_superuser,
+    },
+    store::{SessionIdentity, Settings},
 };
-use crate::session::{SessionView, SettingsEditor, audit, transaction::Transaction};
-
-impl Transaction {
-    /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.
-    pub(crate) fn set_random_seed(&mut self, seed: f64) -> SqlResult<()> {
-        pg::Builtin::seed_random(seed)?;
-        self.routines.is_seeded = true;
-        self.note_irreversible_effect();
-        Ok(())
-    }
-}
-
-impl Settings {
-    /// Fails with 42501 within a security-restricted operation. `action` completes "cannot …".
-    pub(crate) fn check_not_security_restricted(&self, action: &str) -> SqlResult<()> {
-        if self.is_security_restricted() {
-            return Err(denied(format!("cannot {action} within security-restricted operation")));
-        }
-        Ok(())
-    }
-}
+use crate::session::{SessionView, SettingsEditor, audit};
 
 impl SessionView<'_> {
     /// Checks that `user` may change a setting in a running session. Fails with 42501 without the privilege, and with
@@ -114,6 +101,52 @@ impl Settings {
         let SessionIdentity { session_user, role } = self.identity();
         let mut definers = self.function_frames.iter().rev().filter_map(|frame| frame.security_definer_role.as_ref());
         definers.nth(1).map(|(oid, _)| *oid).or(role).unwrap_or(session_user)
+    }
+
+    pub(crate) fn identity(&self) -> SessionIdentity {
+        self.values.session_user_and_role
+    }
+
+    pub(super) fn login_identity(&self) -> SessionIdentity {
+        self.reset_values.session_user_and_role
+    }
+
+    pub(crate) fn session_roles(&self) -> SessionRoles {
+        let SessionIdentity { session_user, role } = self.identity();
+        let user = self.security_definer_role().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
+        SessionRoles {
+            user,
+            session_user,
+            row_security: self.parsed.query_rewrite.row_security,
+            replica: self.parsed.query_rewrite.is_replica_role,
+            restricts_views: self.parsed.query_rewrite.restricts_views,
+            past_reader: None,
+        }
+    }
+
+    /// Switches to an identity that the caller has checked. Returns the changes to report to the client.
+    pub(super) fn switch_identity(&mut self, identity: SessionIdentity, roles: &Roles) -> Vec<(String, String)> {
+        Arc::make_mut(&mut self.values).session_user_and_role = identity;
+        let is_superuser = roles.is_superuser(identity.role.unwrap_or(identity.session_user));
+        let shown = [
+            (SESSION_AUTHORIZATION_SETTING, roles.name_of(identity.session_user)),
+            (ROLE_SETTING, identity.role.map_or_else(|| "none".to_owned(), |role| roles.name_of(role))),
+            (IS_SUPERUSER_SETTING, if is_superuser { "on" } else { "off" }.to_owned()),
+        ];
+
+        let mut changes = Vec::new();
+        for (name, value) in shown {
+            changes.extend(self.set_builtin_value(POSITIONS[name], value));
+        }
+        changes
+    }
+
+    pub(super) fn update_current_and_session_user(&mut self) {
+        let [session, role] =
+            [SESSION_AUTHORIZATION_SETTING, ROLE_SETTING].map(|name| self.values.builtin[POSITIONS[name]].as_str());
+        let current =
+            self.security_definer_role().map_or(if role == "none" { session } else { role }, |(_, name)| name);
+        self.format.user = pg::User { current: current.into(), session: session.into(), ..Default::default() };
     }
 }
 

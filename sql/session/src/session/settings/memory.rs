@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use catalog::error::SqlResult;
 use memory::KeptMemory;
 
-use super::Settings;
+use super::store::Settings;
 
 /// A value is stored as text, and once more in the form that statements read.
 const COPIES: usize = 2;

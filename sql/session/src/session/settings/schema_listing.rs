@@ -4,12 +4,7 @@
 //! question as such a program, so only the client's name tells them apart. Scripts run in psql too. They mostly use
 //! views such as `information_schema.tables`, or loops in DO blocks, which psql's own commands never do.
 
-use super::{SettingDefinition, SettingKind, Settings, define_setting};
-
-const LIST_FLAREDB_SCHEMA_SETTING: &str = "flaredb.list_schema";
-
-pub(super) const LIST_FLAREDB_SCHEMA_SETTING_DEFINITION: SettingDefinition =
-    define_setting(LIST_FLAREDB_SCHEMA_SETTING, "auto", SettingKind::OneOf(&["auto", "on", "off"]), false);
+use super::{definitions::LIST_FLAREDB_SCHEMA_SETTING, store::Settings};
 
 impl Settings {
     /// Returns whether a scan of a system table sees the schema `flaredb`. `is_direct` says that the client's own

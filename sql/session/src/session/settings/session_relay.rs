@@ -5,18 +5,14 @@
 use catalog::configuration::tenant::SESSION_RELAY;
 use table::counters::Counter;
 
-use super::{BOOLEAN_SETTING_KIND, SettingDefinition, define_setting};
 use crate::session::Session;
-
-pub(super) const SESSION_RELAY_SETTING_DEFINITION: SettingDefinition =
-    define_setting(SESSION_RELAY, "off", BOOLEAN_SETTING_KIND, false);
 
 impl Session {
     /// Returns whether this new session should run on the node that leads its database's data. A replication connection
     /// chooses its node itself, and a session that reads from the nearest replica gains nothing from the leader.
     pub fn asks_for_relay(&self) -> bool {
-        self.settings.is_on(SESSION_RELAY_SETTING_DEFINITION.name)
-            && !self.settings.parsed.reads_nearest
+        self.state.settings.is_on(SESSION_RELAY)
+            && !self.state.settings.parsed.reads_nearest
             && !self.backend.is_walsender()
     }
 

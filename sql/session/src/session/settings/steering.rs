@@ -7,14 +7,10 @@ use catalog::{
 };
 use planner::advice::{Advice, Steering};
 
-use super::{COMPUTE_QUERY_ID_SETTING, Settings};
-
-/// The setting with advice for every statement of the session.
-pub(super) const PLAN_ADVICE_SETTING: &str = "pg_plan_advice.advice";
-/// The setting that makes EXPLAIN show the supplied advice without the option PLAN_ADVICE.
-pub(crate) const ALWAYS_EXPLAIN_ADVICE_SETTING: &str = "pg_plan_advice.always_explain_supplied_advice";
-/// The setting that names the stash in which the session looks up the advice for a query id.
-pub(crate) const ADVICE_STASH_NAME_SETTING: &str = "pg_stash_advice.stash_name";
+use super::{
+    definitions::{ADVICE_STASH_NAME_SETTING, COMPUTE_QUERY_ID_SETTING},
+    store::Settings,
+};
 
 impl Settings {
     /// Returns the settings and the advice for any statement, without regard to a stash.

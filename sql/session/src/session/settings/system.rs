@@ -4,16 +4,18 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Roles,
-    configuration::{Configuration, Parameter, cron::CronSetting, placement},
+    configuration::{Configuration, Parameter, placement},
     error::{SqlError, SqlResult},
 };
 use proto::settings::{ClusterSettings, Setting};
 
 use super::{
-    BUILTIN_SETTINGS, NO_EFFECT_SETTINGS, SettingDefinition, SettingKind, SettingLocation, Settings, StoredValues,
-    find_setting_storage,
+    definitions::{
+        BUILTIN_SETTINGS, NO_EFFECT_SETTINGS, SettingDefinition, SettingKind, SettingLocation, find_setting_storage,
+        is_transaction_mode_setting,
+    },
+    store::{Settings, StoredValues},
 };
-use crate::session::functions::is_transaction_mode_setting;
 
 /// What a session inherits from the cluster, and the parts of the catalog that it was last checked against.
 #[derive(Debug)]
@@ -44,16 +46,6 @@ impl SystemValues {
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.texts.get(name).map(String::as_str)
     }
-}
-
-/// Defines a setting of the cluster, which no session can change.
-pub(super) const fn define_cluster_setting(setting: Setting) -> SettingDefinition {
-    super::define_setting(setting.name(), setting.default_text(), SettingKind::Fixed, false)
-}
-
-/// Defines a setting of `pg_cron`, which no session can change.
-pub(super) const fn define_cron_setting(setting: CronSetting) -> SettingDefinition {
-    super::define_setting(setting.name(), setting.default_text(), SettingKind::Fixed, false)
 }
 
 impl SettingDefinition {

@@ -1,6 +1,17 @@
 //! Tests of SET, SHOW and RESET.
 
-use super::*;
+use std::{collections::BTreeMap, time::Duration};
+
+use catalog::error::{SqlResult, SqlState};
+
+use super::{
+    definitions::{
+        COLUMNAR_SETTING, DISTRIBUTED_EXECUTION_SETTING, READ_REPLICA_CHOICE_SETTING, REPLICATION_ROLE_SETTING,
+        needs_superuser,
+    },
+    log_settings::TRACE_SAMPLE_RATE_SETTING,
+    store::Settings,
+};
 
 /// Every PostgreSQL setting needs its `pg_settings.context`. Without one, any user could change the setting.
 #[test]

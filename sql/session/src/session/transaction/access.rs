@@ -19,8 +19,10 @@ use table::{
     write::{Isolation, RowLocking, locking, recorder::ChangeRecorder},
 };
 
-use super::{OpenTransaction, TransactionState};
-use crate::session::{TransactionAccess, transaction::FirstSnapshot};
+use crate::session::{
+    TransactionAccess,
+    state::transaction::{FirstSnapshot, OpenTransaction, TransactionState},
+};
 
 impl TransactionAccess<'_> {
     /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
@@ -148,13 +150,11 @@ impl TransactionAccess<'_> {
 
     /// Begins the speculation of the statement with this `hash`, and the KV transaction if necessary. Returns no
     /// speculation if the transaction's state allows none. `is_whole_txn` means that it has no other statement.
-    pub(crate) async fn speculate(&mut self, hash: u64, is_whole_txn: bool) -> SqlResult<(Txn, Option<Speculation>)> {
+    pub(crate) async fn speculate(&mut self, hash: u64, is_whole_txn: bool) -> SqlResult<Option<Speculation>> {
         let isolation = self.get_or_begin_transaction()?.isolation;
         if !isolation.keeps_snapshot() {
             self.begin_without_snapshot()?;
-            let txn = self.kv_txn_for_locks().await?;
-            let speculation = txn.speculate(hash);
-            return Ok((txn, speculation));
+            return Ok(self.kv_txn_for_locks().await?.speculate(hash));
         }
 
         // With an older start timestamp, the statement can commit at its snapshot, where its reads need no validation.
@@ -164,9 +164,7 @@ impl TransactionAccess<'_> {
         {
             self.attach_kv_txn(&txn)?;
         }
-        let txn = self.txn().await?;
-        let speculation = txn.speculate_at_snapshot(hash);
-        Ok((txn, speculation))
+        Ok(self.txn().await?.speculate_at_snapshot(hash))
     }
 
     /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
@@ -204,7 +202,7 @@ impl TransactionAccess<'_> {
         let mut reader = Reader::new(view.unwrap_or(txn), Arc::clone(&self.transaction.cumulative.counters));
         // Tables that were rewritten after the snapshot are read from their old storage.
         self.transaction.register_rewritten_tables(&mut reader);
-        if let Some(trips) = &self.transaction.round_trips {
+        if let Some(trips) = &self.statement.round_trips {
             reader = reader.counting(trips);
         }
         self.expose_uncommitted_tables_to_reader(reader).await

@@ -8,11 +8,10 @@
 use catalog::error::{SqlError, SqlResult, SqlState};
 use executor::plan_cache::CachedQuery;
 
-use crate::session::transaction::FirstSnapshot;
 use crate::{
     keyplan::{KeyPlan, ModifyPlan},
     plan::{PlanKind, StatementPlan},
-    session::TransactionAccess,
+    session::{TransactionAccess, state::transaction::FirstSnapshot},
 };
 
 impl TransactionAccess<'_> {
@@ -88,7 +87,7 @@ impl TransactionAccess<'_> {
 
         if query.writes && self.backend.resources.has_size_limit() && query.statement().stores_rows() {
             // The rows of a subscription are exempt, but not those that its triggers write.
-            let is_applied = self.transaction.routines.apply_role.is_some() && !self.transaction.is_in_function();
+            let is_applied = self.replication.apply_role.is_some() && !self.statement.is_in_function();
             if !is_applied {
                 self.view().check_database_size()?;
             }

@@ -10,15 +10,17 @@ use crate::{
     plan::{PlanKind, StatementPlan},
     session::{
         Session, SessionView,
-        protocol::portal::{Portal, PortalResultDelivery},
-        transaction::TransactionState,
+        state::{
+            portal::{Portal, PortalResultDelivery},
+            transaction::TransactionState,
+        },
     },
 };
 
 impl Session {
     /// Makes the current value of `temp_file_limit` apply to the session's temporary files.
     pub(crate) fn apply_temp_file_limit(&self) {
-        self.backend.resources.spill_quota().set_temp_file_limit(self.settings.temp_file_limit);
+        self.backend.resources.spill_quota().set_temp_file_limit(self.state.settings.temp_file_limit);
     }
 
     /// Charges the session's group for the statement of `portal`, which is about to start. Returns what it must wait for,
@@ -28,9 +30,9 @@ impl Session {
         resources.charge_task();
         self.apply_temp_file_limit();
 
-        let is_idle = matches!(self.transaction.state, TransactionState::Idle);
+        let is_idle = matches!(self.state.transaction.state, TransactionState::Idle);
         let account = self.backend.cancel.memory();
-        if !self.transaction.is_in_function() {
+        if !self.statement.is_in_function() {
             account.begin_statement(memory_use_of(portal), !is_idle);
         }
 
@@ -60,11 +62,11 @@ impl Session {
 
     /// Counts what the session keeps while it waits for its client. Empties its caches if that is too much.
     pub(crate) fn settle_memory(&mut self) {
-        self.settings.count_memory();
+        self.state.settings.count_memory();
         if self.backend.resources.memory().keeps_too_much() && thread::is_dedicated() {
             pg::clear_function_cache();
         }
-        self.backend.cancel.memory().rest(!matches!(self.transaction.state, TransactionState::Idle));
+        self.backend.cancel.memory().rest(!matches!(self.state.transaction.state, TransactionState::Idle));
     }
 
     /// Makes a COPY FROM take turns for the CPU like any long statement, while its group is above its share. Otherwise

@@ -22,10 +22,12 @@ use proto::{Timestamp, clock_history::ClockHistory};
 use syntax::{AsOfTime, NEARBY, PastTime};
 use table::{old_snapshot::OldSnapshot, write::Isolation};
 
-use super::{OpenTransaction, Transaction, TransactionState};
 use crate::{
     plan::StatementPlan,
-    session::{Session, TransactionAccess},
+    session::{
+        Session, TransactionAccess,
+        state::transaction::{OpenTransaction, Transaction, TransactionState},
+    },
 };
 
 /// A follower read picks its snapshot [`NEARBY`] before a cached PD timestamp. This is the maximum age of that cached
@@ -77,13 +79,16 @@ pub(crate) struct SuspendedTransaction {
 impl Session {
     /// Sets the transaction aside, and begins one at `as_of_time`. Unless this fails, [`Self::leave_past`] must follow.
     pub(crate) async fn enter_past(&mut self, as_of_time: &AsOfTime) -> SqlResult<SuspendedTransaction> {
-        self.transaction.check_not_failed()?;
-        let past =
-            OpenTransaction::new(self.transaction.in_block(), self.view().transaction_start_us(), &self.settings);
+        self.state.transaction.check_not_failed()?;
+        let past = OpenTransaction::new(
+            self.state.transaction.in_block(),
+            self.view().transaction_start_us(),
+            &self.state.settings,
+        );
         let suspended = SuspendedTransaction {
-            state: std::mem::replace(&mut self.transaction.state, TransactionState::Open(Box::new(past))),
-            snapshot_catalog: self.transaction.snapshot_catalog.take(),
-            old_snapshots: std::mem::take(&mut self.transaction.old_snapshots),
+            state: std::mem::replace(&mut self.state.transaction.state, TransactionState::Open(Box::new(past))),
+            snapshot_catalog: self.state.transaction.snapshot_catalog.take(),
+            old_snapshots: std::mem::take(&mut self.state.transaction.old_snapshots),
             types: user_types::replace_own(None),
         };
 
@@ -98,14 +103,14 @@ impl Session {
 
     /// Ends the transaction of [`Self::enter_past`], and undoes its changes of settings.
     pub(crate) fn leave_past(&mut self, suspended: SuspendedTransaction) {
-        if let Some(settings) = self.transaction.as_open_mut().and_then(|past| past.settings.take()) {
-            let changes = self.settings.restore(&settings.rolled_back);
+        if let Some(settings) = self.state.transaction.as_open_mut().and_then(|past| past.settings.take()) {
+            let changes = self.state.settings.restore(&settings.rolled_back);
             self.outbox.add_parameter_changes(changes);
         }
 
-        self.transaction.state = suspended.state;
-        self.transaction.snapshot_catalog = suspended.snapshot_catalog;
-        self.transaction.old_snapshots = suspended.old_snapshots;
+        self.state.transaction.state = suspended.state;
+        self.state.transaction.snapshot_catalog = suspended.snapshot_catalog;
+        self.state.transaction.old_snapshots = suspended.old_snapshots;
         user_types::replace_own(suspended.types);
     }
 }

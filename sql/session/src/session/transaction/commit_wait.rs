@@ -143,7 +143,7 @@ impl Session {
 
     /// Removes the ended session from its gateway's list, as soon as no commit in the background needs its locks.
     pub(in crate::session) fn leave_gateway(&mut self) {
-        let mut commits = std::mem::take(&mut self.transaction.commits_in_doubt);
+        let mut commits = std::mem::take(&mut self.state.transaction.commits_in_doubt);
         commits.retain(|commit| commit.peek().is_none());
         if commits.is_empty() {
             self.gateway.leave(&self.backend);

@@ -11,10 +11,7 @@ use catalog::{
 use futures::{FutureExt, future::BoxFuture};
 use table::constraint::{ConstraintEnforcer, ConstraintState, EventQueue, Step};
 
-use crate::session::{
-    Session, TransactionAccess, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement,
-    query::run::run_interruptible,
-};
+use crate::session::{Session, TransactionAccess, host::evaluator::SessionEvaluator, state::portal::RunningStatement};
 
 impl Session {
     /// Runs SET CONSTRAINTS, and checks the constraints that become immediate. If `single` (outside of a transaction
@@ -63,7 +60,7 @@ impl Session {
     /// Runs the pending checks of constraints that SET CONSTRAINTS has made immediate. With `all`, as at COMMIT, runs
     /// every pending check.
     pub(crate) async fn check_deferred_constraints(&mut self, sql: &str, all: bool) -> SqlResult<()> {
-        if self.transaction.as_open_mut().is_none_or(|open| open.deferred.lock().is_empty()) {
+        if self.state.transaction.as_open_mut().is_none_or(|open| open.deferred.lock().is_empty()) {
             return Ok(());
         }
 
@@ -82,7 +79,7 @@ impl Session {
         sql: &'a str,
     ) -> BoxFuture<'a, SqlResult<()>> {
         Box::pin(async move {
-            while self.transaction.as_open_mut().is_some_and(|open| !open.deferred.lock().is_empty()) {
+            while self.state.transaction.as_open_mut().is_some_and(|open| !open.deferred.lock().is_empty()) {
                 let state = self.transaction().constraint_state(sql)?;
                 let Some(queue) = state.deferred.lock().take_triggers_of(tables, &state.spill)? else { break };
                 self.run_deferred(sql, queue).boxed().await?;
@@ -101,7 +98,7 @@ impl Session {
             let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
 
             // The enforcer runs checks by itself until it reaches a step that needs the session.
-            match run_interruptible(self, enforcer.advance(&mut queue, &settings)).await? {
+            match self.guard().run(enforcer.advance(&mut queue, &settings)).await? {
                 Some(Step::LockTables(tables)) => self.transaction().lock_tables_mid_statement(&tables, sql).await?,
                 Some(Step::Trigger(event)) => self.fire_deferred_trigger(event, &mut triggers).await?,
                 Some(Step::Exclusions(events)) => {
@@ -127,7 +124,7 @@ impl TransactionAccess<'_> {
         let catalog = self.snapshot();
         let replica = self.settings.session_roles().replica;
         let time_zone = self.settings.format.time_zone.clone();
-        let spill = self.transaction.cumulative.spill.clone();
+        let spill = self.transaction.spill.clone();
         let plant = self.gateway.plant();
         let deferred = Arc::clone(&self.get_or_begin_transaction()?.deferred);
         Ok(ConstraintState { catalog, locking, replica, time_zone, spill, plant, deferred })

@@ -1,18 +1,19 @@
 //! Runs BEGIN, SET TRANSACTION, COMMIT, ROLLBACK and the statements about savepoints.
 
 use catalog::error::{Severity, SqlError, SqlResult, SqlState};
+use gateway::backend::Backend;
 use pg::{
     control::{ControlStatement, TransactionControl},
     host::invalid_termination,
     settings::{ModeScope, TransactionModes},
 };
-use syntax::AsOfTime;
+use syntax::{AsOfTime, split};
 use table::write::Isolation;
 
-use super::{TransactionState, in_implicit_block};
 use crate::session::{
-    Session, SettingsEditor, TransactionAccess, TransactionStatus, protocol::portal::RunningStatement,
+    Session, SessionView, SettingsEditor, TransactionAccess, TransactionStatus,
     settings::Settings,
+    state::{portal::RunningStatement, transaction::TransactionState},
 };
 
 impl Session {
@@ -38,15 +39,15 @@ impl Session {
             TransactionControl::Prepare(gid) => Box::pin(self.prepare_transaction(gid)).await,
             TransactionControl::FinishPrepared { gid, commits } => Box::pin(self.finish_prepared(gid, *commits)).await,
             TransactionControl::Savepoint(name) => {
-                self.transaction.check_in_block("SAVEPOINT")?;
+                self.state.transaction.check_in_block("SAVEPOINT")?;
                 Box::pin(self.define_savepoint(name.clone())).await.map(|()| "SAVEPOINT")
             }
             TransactionControl::Release(name) => {
-                self.transaction.check_in_block("RELEASE SAVEPOINT")?;
+                self.state.transaction.check_in_block("RELEASE SAVEPOINT")?;
                 self.release_savepoint(name).map(|()| "RELEASE")
             }
             TransactionControl::RollbackTo(name) => {
-                self.transaction.check_in_block("ROLLBACK TO SAVEPOINT")?;
+                self.state.transaction.check_in_block("ROLLBACK TO SAVEPOINT")?;
                 Box::pin(self.rollback_to_savepoint(name)).await.map(|()| "ROLLBACK")
             }
         }
@@ -54,7 +55,7 @@ impl Session {
 
     /// Runs COMMIT or ROLLBACK, and returns the command tag of what has happened.
     async fn run_commit_or_rollback(&mut self, commit: bool, chain: bool) -> SqlResult<&'static str> {
-        let status = self.transaction.status();
+        let status = self.state.transaction.status();
         if status == TransactionStatus::Idle {
             if chain {
                 let command = if commit { "COMMIT" } else { "ROLLBACK" };
@@ -71,7 +72,7 @@ impl Session {
         if commit {
             self.persist_holdable_cursors().await?
         } else {
-            self.portals.close_unheld()
+            self.state.portals.close_unheld()
         }
         self.end_transaction(commit, chain).await?;
         Ok(if commit { "COMMIT" } else { "ROLLBACK" })
@@ -79,8 +80,8 @@ impl Session {
 
     /// Commits or rolls back. With `chain`, starts a new transaction with the same modes.
     pub(crate) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
-        let explicit = self.transaction.in_block();
-        let chained_modes = self.transaction.modes().filter(|_| chain);
+        let explicit = self.state.transaction.in_block();
+        let chained_modes = self.state.transaction.modes().filter(|_| chain);
 
         if commit {
             self.commit().await?;
@@ -104,7 +105,7 @@ impl Session {
     /// Ends a procedure's transaction and begins the next one (PostgreSQL manual, 43.8).
     pub(crate) async fn end_procedure_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
         // A frame is a call with a SET clause or SECURITY DEFINER. As in PostgreSQL, it cannot span transactions.
-        if self.settings.frame_depth() > 0 {
+        if self.state.settings.frame_depth() > 0 {
             return Err(invalid_termination().into());
         }
         if !self.ensure_open_transaction()?.savepoints.is_empty() {
@@ -114,11 +115,11 @@ impl Session {
         }
 
         // Rows that the procedure has read are valid only if their tables' definitions are still current.
-        self.transaction.check_schema_current(&self.catalog)?;
+        self.state.transaction.check_schema_current(&self.catalog)?;
         self.persist_holdable_cursors().await?;
 
         // A retry of the CALL would repeat what the procedure has done up to here.
-        self.transaction.note_irreversible_effect();
+        self.statement.note_irreversible_effect();
         self.end_transaction(commit, chain).await?;
         self.ensure_open_transaction().map(drop)
     }
@@ -130,11 +131,11 @@ impl Session {
         single: bool,
         as_of_time: &AsOfTime,
     ) -> SqlResult<RunningStatement> {
-        let was_idle = matches!(self.transaction.state, TransactionState::Idle);
+        let was_idle = matches!(self.state.transaction.state, TransactionState::Idle);
         let running = self.run_session_control_statement(statement, single).await?;
 
         // Outside of a transaction block, SET TRANSACTION only raises a warning.
-        if self.transaction.in_block() {
+        if self.state.transaction.in_block() {
             let outcome = self.transaction().begin_as_of(as_of_time).await;
             // A BEGIN that fails must not leave a transaction block open.
             if outcome.is_err() && was_idle {
@@ -227,11 +228,32 @@ fn set_transaction_characteristics(
     }
 
     let is_in_block = editor.transaction.status() != TransactionStatus::Idle;
-    if is_in_block || editor.transaction.is_in_function() || in_implicit_block(editor.backend) {
+    if is_in_block || editor.statement.is_in_function() || in_implicit_block(editor.backend) {
         return editor.transaction().set_modes(modes);
     }
 
     let message = "SET TRANSACTION can only be used in transaction blocks";
     editor.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
     Ok(())
+}
+
+/// Returns whether the running statement is one of several in a Query message. Outside of an explicit transaction
+/// block, these form an implicit one (PostgreSQL manual, 55.2.2.1).
+pub(crate) fn in_implicit_block(backend: &Backend) -> bool {
+    split(&backend.current_query()).len() > 1
+}
+
+impl SessionView<'_> {
+    /// Fails with 25001 in a transaction block, a function and an extension's script. `command` names the statement for
+    /// the message.
+    pub(crate) fn prevent_in_transaction_block(&self, command: &str) -> SqlResult<()> {
+        let place = if self.transaction.in_block() || in_implicit_block(self.backend) {
+            "run inside a transaction block"
+        } else if self.statement.is_in_function() || self.transaction.is_in_extension_script() {
+            "be executed from a function"
+        } else {
+            return Ok(());
+        };
+        Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} cannot {place}")))
+    }
 }

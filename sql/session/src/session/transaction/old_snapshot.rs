@@ -10,8 +10,7 @@ use table::{
     reader::Reader,
 };
 
-use super::Transaction;
-use crate::session::TransactionAccess;
+use crate::session::{TransactionAccess, state::transaction::Transaction};
 
 impl Transaction {
     /// Returns whether a lookup by key could miss a row that the transaction's snapshot must see. That can happen if

@@ -13,8 +13,7 @@ use gateway::{
     placement::{Goal, OnMisplaced},
 };
 
-use super::TransactionState;
-use crate::session::Session;
+use crate::session::{Session, state::transaction::TransactionState};
 
 const MESSAGE: &str = "the change is committed, but rows still lie outside of its constraints";
 const HINT: &str = "PD goes on moving them, and flaredb.regions shows what is left. Set the constraints again to wait.";
@@ -28,7 +27,7 @@ pub(super) struct AwaitedMoves {
 impl Session {
     /// Records that the open transaction is that of one statement, although its event triggers have run in it too.
     pub(crate) fn mark_moves_as_single(&mut self) {
-        if let TransactionState::Open(open) = &mut self.transaction.state
+        if let TransactionState::Open(open) = &mut self.state.transaction.state
             && let Some(pending) = &mut open.pending
         {
             Arc::make_mut(pending).moves.is_single = true;
@@ -38,7 +37,7 @@ impl Session {
     /// Returns the rows that the commit of the open transaction must wait for, if there are any.
     #[inline]
     pub(super) fn moves_to_await(&self) -> Option<Box<AwaitedMoves>> {
-        let TransactionState::Open(open) = &self.transaction.state else { return None };
+        let TransactionState::Open(open) = &self.state.transaction.state else { return None };
         let pending = open.pending.as_ref()?;
         let goal = pending.moves.goal(&pending.catalog)?;
         Some(Box::new(AwaitedMoves { goal, is_single: pending.moves.is_single }))

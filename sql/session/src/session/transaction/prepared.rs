@@ -8,8 +8,10 @@ use catalog::{
     changes::CatalogChanges,
     descriptor::TEMPORARY,
     error::{Severity, SqlError, SqlResult, SqlState},
-    store::prepared::{PreparedRecord, SERIALIZABLE_LOCK},
-    store::temporary_storage::is_temporary_storage,
+    store::{
+        prepared::{PreparedRecord, SERIALIZABLE_LOCK},
+        temporary_storage::is_temporary_storage,
+    },
     table_locks::Mode,
 };
 use futures::FutureExt;
@@ -19,14 +21,13 @@ use proto::settings::Setting;
 use table::write::recorder::ChangeRecorder;
 
 use super::{
-    OpenTransaction,
     commit_wait::{CommitWait, is_interruption},
-    in_implicit_block,
+    control::in_implicit_block,
 };
 use crate::session::{
     Session, TransactionAccess, TransactionStatus,
     functions::{origins::record_origin_progress_in_txn, xid},
-    protocol::portal::CursorHoldState,
+    state::{portal::CursorHoldState, transaction::OpenTransaction},
 };
 
 const PREPARE_TAG: &str = "PREPARE TRANSACTION";
@@ -78,7 +79,7 @@ impl Session {
     /// Runs PREPARE TRANSACTION, and returns the command tag of what has happened. The session's transaction ends in
     /// any case.
     pub(super) async fn prepare_transaction(&mut self, gid: &str) -> SqlResult<&'static str> {
-        let status = self.transaction.status();
+        let status = self.state.transaction.status();
         if status == TransactionStatus::Idle {
             let message = "there is no transaction in progress";
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
@@ -96,7 +97,7 @@ impl Session {
         };
 
         // After a successful PREPARE the session is idle, and this rolls nothing back.
-        self.portals.close_unheld();
+        self.state.portals.close_unheld();
         if outcome.as_ref().is_err_and(is_interruption) {
             // The client waits no longer, and `transaction_timeout` would not end a second wait.
             self.rollback();
@@ -115,8 +116,8 @@ impl Session {
         self.ensure_open_transaction()?;
         self.check_deferred_constraints(PREPARE_TAG, true).await?;
         let limit = self.check_preparable(gid)?;
-        self.portals.close_before_commit();
-        if self.transaction.routines.origin.is_some() {
+        self.state.portals.close_before_commit();
+        if self.state.replication.origin.is_some() {
             record_origin_progress_in_txn(&mut self.transaction()).await?;
         }
 
@@ -128,7 +129,7 @@ impl Session {
         // A serializable writer locks the internal table of prepared transactions. That makes concurrent serializable
         // writers check their writes against its reads.
         if txn.is_serializable() && txn.write_count() > 0 {
-            let request = self.settings.table_lock_request(PREPARE_TAG);
+            let request = self.state.settings.table_lock_request(PREPARE_TAG);
             self.transaction().lock_table_by_id(SERIALIZABLE_LOCK, "", Mode::Share, &request).await?;
         }
 
@@ -140,24 +141,24 @@ impl Session {
         record.owner = self.snapshot().user();
         record.database = self.backend.database.id;
         record.prepared_us = self.gateway.now_us();
-        record.table_locks = self.transaction.fence.uses();
-        record.row_counts = self.transaction.cumulative.counters.transactional_counts();
+        record.table_locks = self.state.transaction.fence.uses();
+        record.row_counts = self.state.transaction.cumulative.counters.transactional_counts();
 
         // As in a commit, first wait for the release of table locks that an earlier ROLLBACK TO has started.
-        wait.run(self.transaction.tables.left()).await?;
-        self.transaction.fence.begin_commit()?;
+        wait.run(self.state.transaction.tables.left()).await?;
+        self.state.transaction.fence.begin_commit()?;
         if let Some(pending) = self.ensure_open_transaction()?.pending.clone() {
             wait.run(self.transaction().discard_rows_of_dropped_tables(&txn, &pending)).await??;
         }
         if let Some(recorder) = ChangeRecorder::of(&txn) {
             recorder.finish(&txn, &self.catalog.of(self.backend.database.id))?;
         }
-        xid.begin_prepare(self.catalog.bound(&self.transaction.fence))?;
+        xid.begin_prepare(self.catalog.bound(&self.state.transaction.fence))?;
 
         // `queues` are the row locks on which others wait for this session's table locks. `bound` is the latest
         // timestamp that the catalog lease covers.
-        let queues = self.transaction.tables.detach(&txn);
-        let bound = self.catalog.bound(&self.transaction.fence);
+        let queues = self.state.transaction.tables.detach(&txn);
+        let bound = self.catalog.bound(&self.state.transaction.fence);
         let gateway = Arc::clone(&self.gateway);
         let preparing_txn = txn.clone();
         let preparing = async move {
@@ -175,9 +176,9 @@ impl Session {
         }
 
         // Settings treat PREPARE as a commit, but the transaction's id and its written rows have no outcome yet.
-        self.transaction.cumulative.counters.discard_transactional_counts();
+        self.state.transaction.cumulative.counters.discard_transactional_counts();
         self.reset_after_transaction(true);
-        self.transaction.tables.end(queues);
+        self.state.transaction.tables.end(queues);
         if let Some(release) = txn.lock_release() {
             // The transaction is prepared, so an interrupt ends only the wait.
             let _ = wait.run(release).await;
@@ -189,7 +190,7 @@ impl Session {
     /// `max_prepared_transactions`.
     fn check_preparable(&mut self, gid: &str) -> SqlResult<u32> {
         let catalog = self.snapshot();
-        let uses = self.transaction.fence.uses();
+        let uses = self.state.transaction.fence.uses();
         let (notifications, listens) = self.backend.pending.lock().take();
 
         let changes = self.ensure_open_transaction()?.pending.as_ref().map(|pending| &pending.changes);
@@ -207,8 +208,11 @@ impl Session {
         let drops_long_values = discards_recorded_long_values(self.ensure_open_transaction()?);
         let start_ts = self.ensure_open_transaction()?.txn.as_ref().map(Txn::start_ts);
         let obstacles = [
-            (start_ts.is_some() && start_ts == self.transaction.routines.snapshot_exporter, "an exported snapshot"),
-            (self.portals.iter().any(|(_, portal)| portal.hold == CursorHoldState::Declared), "a cursor WITH HOLD"),
+            (start_ts.is_some() && start_ts == self.state.transaction.snapshot_exporter, "an exported snapshot"),
+            (
+                self.state.portals.iter().any(|(_, portal)| portal.hold == CursorHoldState::Declared),
+                "a cursor WITH HOLD",
+            ),
             (!notifications.is_empty() || !listens.is_empty(), "LISTEN, UNLISTEN or NOTIFY"),
             (changes_schema, "a schema change or TRUNCATE"),
             (drops_long_values, "a dropped table and published long values"),
@@ -234,7 +238,7 @@ impl Session {
     /// fatal 08007 if it must be repeated.
     pub(super) async fn finish_prepared(&mut self, gid: &str, commits: bool) -> SqlResult<&'static str> {
         let tag = if commits { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
-        self.transaction.prevent_in_transaction_block(tag, &self.backend)?;
+        self.view().prevent_in_transaction_block(tag)?;
         self.gateway.check_not_standby(tag)?;
 
         let catalog = self.snapshot();
@@ -258,7 +262,7 @@ impl Session {
         let record = wait.run(transactions.finish(gid, commits, &authorize)).await.flatten().map_err(finish_error)?;
         // Make the outcome known to `pg_xact_status` and to the `pg_stat_*` views.
         self.gateway.backends().xids.note_finished(record.xid, commits);
-        self.transaction.cumulative.counters.end_prepared(&record.row_counts, commits);
+        self.state.transaction.cumulative.counters.end_prepared(&record.row_counts, commits);
         Ok(tag)
     }
 }

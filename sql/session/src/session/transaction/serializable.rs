@@ -14,8 +14,10 @@ use kv::Txn;
 use proto::wire::SessionStatus;
 use table::write::Isolation;
 
-use super::OpenTransaction;
-use crate::session::{TransactionAccess, transaction::FirstSnapshot};
+use crate::session::{
+    TransactionAccess,
+    state::transaction::{FirstSnapshot, OpenTransaction},
+};
 
 /// The first pause between polls while a DEFERRABLE transaction waits for writers to end. It doubles each time.
 const INITIAL_SAFE_SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -13,8 +13,7 @@ use gateway::{Gateway, backend::Backend};
 use proto::{Timestamp, version::Feature};
 use table::write::Isolation;
 
-use crate::session::TransactionAccess;
-use crate::session::transaction::FirstSnapshot;
+use crate::session::{TransactionAccess, state::transaction::FirstSnapshot};
 
 /// What stands in the place of the seal for a slot's snapshot, which its exporter announces exactly. The nodes of cluster
 /// version 8 know nothing else.
@@ -52,7 +51,7 @@ impl TransactionAccess<'_> {
         }
 
         // Remember the export, because such a transaction cannot be prepared.
-        self.transaction.routines.snapshot_exporter = Some(txn.start_ts());
+        self.transaction.snapshot_exporter = Some(txn.start_ts());
         let ts = txn.read_ts().await?;
         let pid = self.backend.pid;
         let seal = if self.seals_snapshots() { snapshot_seal(self.snapshot().roles(), pid, ts) } else { NO_SEAL };

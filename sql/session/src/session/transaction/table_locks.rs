@@ -20,10 +20,14 @@ use gateway::{
     thread,
 };
 
-use super::{Transaction, TransactionState, as_of::check_not_temporary};
+use super::as_of::check_not_temporary;
 use crate::session::{
     TransactionAccess,
-    protocol::portal::{PreparedStatement, RunningStatement},
+    state::{
+        portal::RunningStatement,
+        prepared_statement::PreparedStatement,
+        transaction::{Transaction, TransactionState},
+    },
 };
 
 /// Returns the oids of the relations that a view reads, also through other views. Each comes with the view whose owner

@@ -16,7 +16,7 @@ use table::{
 use crate::session::{
     Session,
     host::evaluator::SessionEvaluator,
-    protocol::portal::{CursorHoldState, Portal, PortalState},
+    state::portal::{CursorHoldState, Portal, PortalState},
 };
 
 impl Session {
@@ -68,8 +68,8 @@ impl Session {
                 !name.is_empty() && matches!(portal.progress, PortalState::Running(_)) && !portal.plan.changes_rows()
             }
         };
-        let cursors = self.portals.iter().filter_map(|(name, portal)| is_open(name, portal).then_some(portal));
-        let active = self.transaction.active_queries.iter().flat_map(|query| query.tables()).copied();
+        let cursors = self.state.portals.iter().filter_map(|(name, portal)| is_open(name, portal).then_some(portal));
+        let active = self.statement.active_queries.iter().flat_map(|query| query.tables()).copied();
         let query_tables = Vec::from_iter(
             cursors.flat_map(|cursor| cursor.plan.tables_with_descendants()).chain(active).map(|(id, _)| id),
         );

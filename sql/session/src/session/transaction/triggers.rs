@@ -11,7 +11,7 @@ use pg::Catalog;
 use planner::triggers::{Event, Operation, Timing, Trigger, triggers};
 use table::constraint::{self, EventKind, TriggerEvent};
 
-use crate::session::{Session, host::HostScope, protocol::portal::RunningStatement, utility::command::SchemaStatement};
+use crate::session::{Session, host::HostScope, state::portal::RunningStatement, utility::command::SchemaStatement};
 
 /// The AFTER ROW triggers of one table and operation, looked up once for many deferred events.
 pub(crate) struct DeferredTriggerDefinitions {
@@ -56,7 +56,7 @@ impl Session {
     fn fire_truncate_triggers(&mut self, tables: &[u32], timing: Timing) -> SqlResult<()> {
         for id in tables {
             let catalog = self.snapshot();
-            let is_replica = self.settings.session_roles().replica;
+            let is_replica = self.state.settings.session_roles().replica;
             let Some(owner) = catalog.by_id(*id).map(|table| catalog.code_owner(table)) else { continue };
 
             let catalog = catalog.shared();
@@ -75,7 +75,7 @@ impl Session {
                 })
             };
             // Only the worker's own TRUNCATE changes the role. One that a table's code runs stays with that role.
-            if self.transaction.is_in_function() || self.settings.frame_depth() > 0 {
+            if self.statement.is_in_function() || self.state.settings.frame_depth() > 0 {
                 fire(self)?;
             } else {
                 self.in_apply_scope(owner, fire)?;

@@ -18,39 +18,39 @@ use ddl::{
     access::{grant, owner, policy},
     drop::Request,
 };
-use futures::future::BoxFuture;
 
-use super::{UtilityStatement, command::SchemaStatement};
+use super::command::SchemaStatement;
 use crate::session::{
     Session, TransactionAccess,
     functions::large_objects::{change_large_object_acl_or_owner, reassign_or_drop_large_objects},
-    protocol::portal::RunningStatement,
-    settings::SEARCH_PATH_SETTING,
+    settings::definitions::SEARCH_PATH_SETTING,
+    state::portal::RunningStatement,
 };
 
-impl UtilityStatement for AccessStatement {
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            let tag = match self {
-                AccessStatement::Change(change) => {
-                    return session.run_schema_change(SchemaStatement::Access(change), single).await;
-                }
-                AccessStatement::DropOwned { roles, cascade } => {
-                    session.drop_owned(roles, *cascade).await?;
-                    "DROP OWNED"
-                }
-                AccessStatement::CreateSchema { name, owner, if_not_exists, elements, qualifiers } => {
-                    session.create_schema(name.as_deref(), owner, *if_not_exists, elements, qualifiers).await?;
-                    "CREATE SCHEMA"
-                }
-            };
+/// Runs a statement about privileges or owners, or CREATE SCHEMA.
+pub(super) async fn run(
+    session: &mut Session,
+    statement: &AccessStatement,
+    single: bool,
+) -> SqlResult<RunningStatement> {
+    let tag = match statement {
+        AccessStatement::Change(change) => {
+            return session.run_schema_change(SchemaStatement::Access(change), single).await;
+        }
+        AccessStatement::DropOwned { roles, cascade } => {
+            session.drop_owned(roles, *cascade).await?;
+            "DROP OWNED"
+        }
+        AccessStatement::CreateSchema { name, owner, if_not_exists, elements, qualifiers } => {
+            session.create_schema(name.as_deref(), owner, *if_not_exists, elements, qualifiers).await?;
+            "CREATE SCHEMA"
+        }
+    };
 
-            if single {
-                session.commit().await?;
-            }
-            Ok(RunningStatement::new_completed(tag))
-        })
+    if single {
+        session.commit().await?;
     }
+    Ok(RunningStatement::new_completed(tag))
 }
 
 impl Session {
@@ -86,7 +86,7 @@ impl Session {
 
         // The statements within CREATE SCHEMA find the new schema first in their search path.
         let path: Vec<String> =
-            [&name].into_iter().chain(self.settings.search_path().iter()).map(|schema| quoted(schema)).collect();
+            [&name].into_iter().chain(self.state.settings.search_path().iter()).map(|schema| quoted(schema)).collect();
         let change = AccessChange::Owner {
             class: Class::Schema,
             name: ObjectName::Plain(name),
@@ -110,7 +110,7 @@ impl Session {
             }
         }
 
-        self.settings.leave_function_frames(depth);
+        self.state.settings.leave_function_frames(depth);
         result.map(drop).map_err(SqlError::without_position)
     }
 }

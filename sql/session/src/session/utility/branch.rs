@@ -30,65 +30,56 @@ use kv::Txn;
 use proto::Timestamp;
 use syntax::AsOfTime;
 
-use super::{UtilityStatement, branch_rights::Template, command::SchemaStatement, database::check_may_copy};
-use crate::session::{LocalSession, Session, node::SqlNode, protocol::portal::RunningStatement};
+use super::{branch_rights::Template, command::SchemaStatement, database::check_may_copy};
+use crate::session::{LocalSession, Session, node::SqlNode, state::portal::RunningStatement};
 
 const TAG: &str = "CREATE DATABASE";
 
-/// A CREATE DATABASE statement with AS OF SYSTEM TIME.
-#[derive(Debug)]
-pub(super) struct CreateBranch {
-    pub create: DatabaseStatement,
-    pub time: Arc<AsOfTime>,
-}
+/// Runs CREATE DATABASE with AS OF SYSTEM TIME.
+pub(super) async fn create(
+    session: &mut Session,
+    statement: &DatabaseStatement,
+    time: &AsOfTime,
+    single: bool,
+) -> SqlResult<RunningStatement> {
+    if !single {
+        let message = format!("{TAG} cannot run inside a transaction block");
+        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+    }
+    authorize::database(&session.snapshot(), statement)?;
 
-impl UtilityStatement for CreateBranch {
-    fn has_steps(&self) -> bool {
-        true
+    let mut create = statement.clone();
+    let DatabaseStatement::Create { name, template, locale, .. } = &mut create else {
+        return Err(SqlError::internal("a branch is made by another statement"));
+    };
+    if **locale != Default::default() {
+        return Err(SqlError::unsupported("a branch with a locale of its own"));
     }
 
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            if !single {
-                let message = format!("{TAG} cannot run inside a transaction block");
-                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
-            }
-            authorize::database(&session.snapshot(), &self.create)?;
+    // The database begins empty, and the copy fills it in the same transaction.
+    let name = name.clone();
+    let template = template.replace("template0".to_owned());
 
-            let mut create = self.create.clone();
-            let DatabaseStatement::Create { name, template, locale, .. } = &mut create else {
-                return Err(SqlError::internal("a branch is made by another statement"));
-            };
-            if **locale != Default::default() {
-                return Err(SqlError::unsupported("a branch with a locale of its own"));
-            }
+    let ts = session.transaction().resolve_as_of(time).await?;
+    let mut records = session.gateway.client().begin_at(ts);
+    let gateway = Arc::clone(&session.gateway);
+    let present = session.snapshot();
+    let reading = read_template(&gateway, &present, &records, template.as_deref());
+    let (template, database) = session.guard().run(reading.boxed()).await?;
 
-            // The database begins empty, and the copy fills it in the same transaction.
-            let name = name.clone();
-            let template = template.replace("template0".to_owned());
+    let properties = TemplateProperties::new(template.today(), &template.record_today);
+    properties.complete(&mut create, &present);
+    session.run_ddl_uncommitted(SchemaStatement::Database(&create), true).boxed().await?;
+    properties.pass_on(session.pending_copy()?, &name)?;
 
-            let ts = session.transaction().resolve_as_of(&self.time).await?;
-            let mut records = session.gateway.client().begin_at(ts);
-            let gateway = Arc::clone(&session.gateway);
-            let present = session.snapshot();
-            let reading = read_template(&gateway, &present, &records, template.as_deref());
-            let (template, database) = session.guard().run(reading.boxed()).await?;
-
-            let properties = TemplateProperties::new(template.today(), &template.record_today);
-            properties.complete(&mut create, &present);
-            session.run_ddl_uncommitted(SchemaStatement::Database(&create), true).boxed().await?;
-            properties.pass_on(session.pending_copy()?, &name)?;
-
-            session.warn_of_namesake(&present, &template.record_today, &database.name);
-            let catalog = session.protect_branch(&create, (&*self.time, ts), template).boxed().await?;
-            let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Branch(ts) };
-            let branch = session.snapshot().database(&name)?;
-            session.copy_database(&name, original, &mut records).boxed().await?;
-            session.advance_sequences(&branch).boxed().await;
-            session.warn_of_short_room(&name).boxed().await;
-            Ok(RunningStatement::new_completed(TAG))
-        })
-    }
+    session.warn_of_namesake(&present, &template.record_today, &database.name);
+    let catalog = session.protect_branch(&create, (time, ts), template).boxed().await?;
+    let original = SourceDatabase { catalog: &catalog, database: &database, kind: SourceKind::Branch(ts) };
+    let branch = session.snapshot().database(&name)?;
+    session.copy_database(&name, original, &mut records).boxed().await?;
+    session.advance_sequences(&branch).boxed().await;
+    session.warn_of_short_room(&name).boxed().await;
+    Ok(RunningStatement::new_completed(TAG))
 }
 
 /// Returns the template `name`, and its record at the snapshot of `past`.

@@ -191,7 +191,7 @@ impl Session {
         let client = self.gateway.client().clone();
         let plant = self.gateway.plant();
 
-        let purpose = match time.parse(&self.settings.format)? {
+        let purpose = match time.parse(&self.state.settings.format)? {
             PastTime::Ago(0) => Purpose::Present,
             _ if *is_rewind => Purpose::Rewind,
             _ => Purpose::Past,

@@ -32,7 +32,6 @@ use super::{
     catalog_memory::{CatalogSize, check_shared_records},
     subscription::apply_subscription_change,
 };
-use crate::session::transaction::FirstSnapshot;
 use crate::session::{
     Session, TransactionAccess,
     functions::{
@@ -40,8 +39,13 @@ use crate::session::{
         xid,
     },
     host::evaluator::SessionEvaluator,
-    protocol::portal::RunningStatement,
-    transaction::{retry::RetryCheckpoint, tables_in_use::check_no_other_temporary_relations},
+    settings::definitions::needs_superuser,
+    state::{
+        mark::{Mark, Undo},
+        portal::RunningStatement,
+        transaction::FirstSnapshot,
+    },
+    transaction::tables_in_use::check_no_other_temporary_relations,
 };
 
 /// A statement that changes the schema.
@@ -167,21 +171,21 @@ impl Session {
         statement: SchemaStatement<'_>,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let checkpoint = self.take_retry_checkpoint();
+        let mark = self.mark(Undo::Retry);
         let mut retries = 0;
         loop {
             let result = match self.run_ddl_uncommitted(statement, single).await {
                 Ok(tag) if single => self.commit().await.map(|()| tag),
                 other => other,
             };
-            let result = result.map_err(|cause| self.transaction.final_commit.error_for(&self.gateway, cause));
-            self.transaction.final_commit.clear();
+            let result = result.map_err(|cause| self.statement.final_commit.error_for(&self.gateway, cause));
+            self.statement.final_commit.clear();
 
             match result {
                 Ok(tag) => return Ok(RunningStatement::new_completed(tag)),
-                Err(error) if single && self.transaction.may_retry(&error) && retries < MAX_DDL_RETRIES => {
+                Err(error) if single && self.statement.may_retry(&error) && retries < MAX_DDL_RETRIES => {
                     retries += 1;
-                    self.roll_back_and_back_off(&checkpoint).await?;
+                    self.roll_back_and_back_off(&mark).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -190,9 +194,9 @@ impl Session {
 
     /// Rolls back a schema change that has had a conflict, and pauses so that this node can learn of the other change.
     /// An immediate retry would conflict again.
-    pub(crate) async fn roll_back_and_back_off(&mut self, checkpoint: &RetryCheckpoint) -> SqlResult<()> {
+    pub(crate) async fn roll_back_and_back_off(&mut self, mark: &Mark) -> SqlResult<()> {
         self.gateway.count_retry();
-        self.roll_back_for_retry(checkpoint);
+        self.roll_back_for_retry(mark);
 
         let clock = Arc::clone(&self.gateway.config().clock);
         let pause = async {
@@ -211,20 +215,20 @@ impl Session {
     ) -> SqlResult<&'static str> {
         // An attempt with an effect that no rollback undoes must not be repeated. Earlier statements' effects do not
         // count, so the flag is set aside meanwhile.
-        let checkpoint = self.take_retry_checkpoint();
-        let had_effect = std::mem::take(&mut self.transaction.has_lasting_effect);
+        let mark = self.mark(Undo::Retry);
+        let had_effect = std::mem::take(&mut self.statement.has_lasting_effect);
 
         let mut attempts = 1;
         let result = loop {
             match self.unless_unavailable(|session| session.try_run_ddl(statement, single).boxed()).await.transpose() {
                 Some(result) => break result,
-                None if attempts < MAX_DDL_RETRIES && !self.transaction.has_lasting_effect => attempts += 1,
+                None if attempts < MAX_DDL_RETRIES && !self.statement.has_lasting_effect => attempts += 1,
                 None => break Err(SqlError::serialization("Other sessions changed the same objects.")),
             }
-            self.discard_notices_since(&checkpoint);
+            self.discard_notices_since(&mark);
         };
 
-        self.transaction.has_lasting_effect |= had_effect;
+        self.statement.has_lasting_effect |= had_effect;
         result
     }
 
@@ -244,10 +248,11 @@ impl Session {
         // catalog.
         let txn = self.ensure_open_transaction()?.txn.clone();
         self.transaction().rebase_schema_changes();
-        let base = self.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
-        let keeps_snapshot =
-            matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
-                && self.ensure_open_transaction()?.first_snapshot != FirstSnapshot::AtFirstRead;
+        let base = self.state.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
+        let keeps_snapshot = matches!(
+            self.state.transaction.isolation(&self.state.settings)?,
+            Isolation::RepeatableRead | Isolation::Serializable
+        ) && self.ensure_open_transaction()?.first_snapshot != FirstSnapshot::AtFirstRead;
         let settings = self.view().timed_settings();
         let locks_late = late_lock.is_some();
         let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
@@ -302,7 +307,7 @@ impl Session {
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
 
-        let fence = Arc::clone(&self.transaction.fence);
+        let fence = Arc::clone(&self.state.transaction.fence);
         let is_locked = |id: u32| !locks_late && fence.held(id).cover(Mode::AccessExclusive);
         ddl::references::record(&base, &before, &mut pending, is_locked)?;
 
@@ -325,7 +330,7 @@ impl Session {
         }
 
         // DDL in a transaction block gives its transaction an id, which other sessions see in their snapshots.
-        if self.transaction.in_block() && self.ensure_open_transaction()?.txn.is_some() {
+        if self.state.transaction.in_block() && self.ensure_open_transaction()?.txn.is_some() {
             xid::assign_xid(&self.gateway, &self.backend).boxed().await?;
         }
 
@@ -414,7 +419,7 @@ impl Session {
     /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
     async fn apply_object_ddl(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
         let parsed = self.resolve_set_from_current(object::parse_statement(sql)?)?;
-        let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
+        let check_bodies = self.state.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
         if matches!(tag.split_once(' '), Some((_, "FUNCTION" | "PROCEDURE" | "ROUTINE"))) {
             self.settings_editor().check_routine_settings(&parsed, check_bodies && tag.starts_with("CREATE"))?;
         }
@@ -431,10 +436,10 @@ impl Session {
         // A temporary view or type would hide its namesakes from the code of other roles, as a table would.
         let temporary = count_temporary(pending);
         if temporary > earlier_temporary {
-            self.settings.check_not_security_restricted("create temporary table")?;
+            self.state.settings.check_not_security_restricted("create temporary table")?;
         }
         // The session drops its temporary objects when it ends.
-        self.name_resolution.has_temporary |= temporary > 0;
+        self.state.name_resolution.has_temporary |= temporary > 0;
         Ok(())
     }
 
@@ -453,13 +458,13 @@ impl Session {
             _ => None,
         };
         if schema.is_some_and(|schema| schema == self.view().temporary_schema()) {
-            self.settings.check_not_security_restricted("create temporary table")?;
-            self.name_resolution.has_temporary = true;
+            self.state.settings.check_not_security_restricted("create temporary table")?;
+            self.state.name_resolution.has_temporary = true;
         }
 
         let gateway = &Arc::clone(&self.gateway);
         let session_snapshot = Arc::clone(&pending.session_snapshot);
-        let counters = Arc::clone(&self.transaction.cumulative.counters);
+        let counters = Arc::clone(&self.state.transaction.cumulative.counters);
         // An index's functions run as the table's owner, who must not gain the privileges of the session's user.
         let evaluator = match statement {
             Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
@@ -609,7 +614,7 @@ impl TransactionAccess<'_> {
             guard: self.guard(),
             backend: Arc::clone(self.backend),
             late_lock: None,
-            final_commit: self.transaction.final_commit.clone(),
+            final_commit: self.statement.final_commit.clone(),
             before_scan: &|_: u32| Ok(()),
         }
     }
@@ -665,8 +670,7 @@ async fn apply_role_statement(
     let self_grant = access.settings.show("createrole_self_grant")?;
     let settings = role::RoleSettings { format: &access.settings.format, hashes_by_md5, warns_of_md5, self_grant };
 
-    let tag_and_notices =
-        role::run(access.gateway, pending, statement, settings, crate::session::settings::needs_superuser).await?;
+    let tag_and_notices = role::run(access.gateway, pending, statement, settings, needs_superuser).await?;
     if let analyzer::ddl::RoleStatement::Drop { roles, .. } = statement {
         check_no_large_object_dependencies(access, roles).await?;
     }

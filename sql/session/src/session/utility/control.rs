@@ -13,11 +13,16 @@ use crate::{
     field::Field,
     session::{
         Session, TransactionAccess,
-        protocol::{
-            portal::{CommandTag, RunningStatement, no_statement_error},
-            step::{RowBatch, RowShape},
+        protocol::step::{RowBatch, RowShape},
+        settings::{
+            Settings,
+            definitions::{ROLE_SETTING, SESSION_AUTHORIZATION_SETTING},
+            descriptions::short_description,
         },
-        settings::{ROLE_SETTING, SESSION_AUTHORIZATION_SETTING, Settings, descriptions::short_description},
+        state::{
+            portal::{CommandTag, RunningStatement},
+            prepared_statement::no_statement_error,
+        },
     },
 };
 
@@ -30,7 +35,7 @@ impl Session {
         single: bool,
     ) -> SqlResult<RunningStatement> {
         if let Some(action) = change_of_session(statement) {
-            self.settings.check_not_security_restricted(action)?;
+            self.state.settings.check_not_security_restricted(action)?;
         }
 
         let tag = match statement {
@@ -38,19 +43,19 @@ impl Session {
             ControlStatement::Show(name) => return self.run_show(name),
             ControlStatement::Discard(target) => Box::pin(self.run_discard(*target, single)).await?,
             ControlStatement::Deallocate(None) => {
-                self.prepared_statements.clear();
+                self.state.prepared_statements.clear();
                 "DEALLOCATE ALL"
             }
             ControlStatement::Deallocate(Some(name)) => {
-                self.prepared_statements.remove(name).ok_or_else(|| no_statement_error(name))?;
+                self.state.prepared_statements.remove(name).ok_or_else(|| no_statement_error(name))?;
                 "DEALLOCATE"
             }
             ControlStatement::Close(None) => {
-                self.portals.close_all_cursors()?;
+                self.state.portals.close_all_cursors()?;
                 "CLOSE CURSOR ALL"
             }
             ControlStatement::Close(Some(name)) => {
-                self.portals.close_cursor(name)?;
+                self.state.portals.close_cursor(name)?;
                 "CLOSE CURSOR"
             }
             ControlStatement::Notify { channel, payload } => {
@@ -84,22 +89,22 @@ impl Session {
             "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
             _ => vec![vec![Datum::text(self.view().settings_with_transaction_modes()?.show(name)?)]],
         };
-        Ok(completed_with_text_rows(&self.settings.format, "SHOW", rows))
+        Ok(completed_with_text_rows(&self.state.settings.format, "SHOW", rows))
     }
 
     /// Runs DISCARD, and returns its command tag.
     async fn run_discard(&mut self, target: DiscardTarget, single: bool) -> SqlResult<&'static str> {
         Ok(match target {
             DiscardTarget::All => {
-                self.transaction.prevent_in_transaction_block("DISCARD ALL", &self.backend)?;
+                self.view().prevent_in_transaction_block("DISCARD ALL")?;
 
                 // A value of `None` resets the setting.
                 let is_local = false;
                 for name in [SESSION_AUTHORIZATION_SETTING, ROLE_SETTING] {
                     self.settings_editor().assign_setting(name, None, is_local)?;
                 }
-                self.prepared_statements.clear();
-                self.portals.clear();
+                self.state.prepared_statements.clear();
+                self.state.portals.clear();
                 self.backend.sequences.forget();
                 self.backend.advisory.unlock_all().await;
                 self.gateway.channels().unlisten(self.backend.pid, None);
@@ -108,7 +113,7 @@ impl Session {
                 "DISCARD ALL"
             }
             DiscardTarget::Plans => {
-                self.prepared_statements.discard_plans();
+                self.state.prepared_statements.discard_plans();
                 "DISCARD PLANS"
             }
             DiscardTarget::Sequences => {

@@ -5,25 +5,34 @@ use catalog::{
     access::denied,
     error::{SqlError, SqlResult, SqlState},
 };
-use futures::future::BoxFuture;
-use pg::{
-    ParsedStatement,
-    extensions::{Statement, pg_cron},
-};
+use pg::extensions::pg_cron;
 
-use super::{UtilityStatement, command::SchemaStatement};
-use crate::session::{Session, protocol::portal::RunningStatement};
+use super::command::SchemaStatement;
+use crate::session::{Session, state::portal::RunningStatement};
 
 const CREATE_EXTENSION_TAG: &str = "CREATE EXTENSION";
 
-/// The text of a CREATE EXTENSION statement for `pg_cron`.
-#[derive(Debug)]
-pub(super) struct CreatePgCron(pub String);
+/// Runs CREATE EXTENSION for `pg_cron`.
+pub(super) async fn create_extension(session: &mut Session, sql: &str, single: bool) -> SqlResult<RunningStatement> {
+    session.ensure_open_transaction()?;
 
-impl CreatePgCron {
-    pub(super) fn matches_statement(parsed: &ParsedStatement) -> bool {
-        matches!(Statement::of(parsed), Ok(Some(Statement::Create(create))) if create.name == pg_cron::NAME)
+    // The extension's tables and functions are created by ordinary statements, unless it already exists.
+    let mut definitions = Vec::new();
+    if session.snapshot().extension(pg_cron::NAME).is_none() {
+        let is_replica = session.state.settings.session_roles().replica;
+        check_can_create_pg_cron(&session.snapshot(), &session.backend.database.name, is_replica)?;
+        definitions = pg_cron::definitions()?;
     }
+
+    session.run_schema_change(SchemaStatement::Define(sql, CREATE_EXTENSION_TAG), false).await?;
+    for definition in definitions {
+        session.run_utility(&definition).await?;
+    }
+
+    if single {
+        session.commit().await?;
+    }
+    Ok(RunningStatement::new_completed(CREATE_EXTENSION_TAG))
 }
 
 /// Fails with 42501 unless the user is a superuser, and with P0001 unless `database` is that of `cron.database_name`.
@@ -38,35 +47,5 @@ fn check_can_create_pg_cron(catalog: &CatalogSnapshot, database: &str, is_replic
         name if name == database || is_replica => Ok(()),
         name => Err(SqlError::new(SqlState("P0001"), format!("can only create extension in database {name}"))
             .with_hint("Choose another database with ALTER SYSTEM SET cron.database_name.")),
-    }
-}
-
-impl UtilityStatement for CreatePgCron {
-    fn has_steps(&self) -> bool {
-        true
-    }
-
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            session.ensure_open_transaction()?;
-
-            // The extension's tables and functions are created by ordinary statements, unless it already exists.
-            let mut definitions = Vec::new();
-            if session.snapshot().extension(pg_cron::NAME).is_none() {
-                let is_replica = session.settings.session_roles().replica;
-                check_can_create_pg_cron(&session.snapshot(), &session.backend.database.name, is_replica)?;
-                definitions = pg_cron::definitions()?;
-            }
-
-            session.run_schema_change(SchemaStatement::Define(&self.0, CREATE_EXTENSION_TAG), false).await?;
-            for definition in definitions {
-                session.run_utility(&definition).await?;
-            }
-
-            if single {
-                session.commit().await?;
-            }
-            Ok(RunningStatement::new_completed(CREATE_EXTENSION_TAG))
-        })
     }
 }

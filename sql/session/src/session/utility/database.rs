@@ -19,74 +19,69 @@ use ddl::{
     },
     replication::subscription,
 };
-use futures::{FutureExt, future::BoxFuture};
+use futures::FutureExt;
 use proto::wire::SignalRequest;
 
-use super::{UtilityStatement, command::SchemaStatement};
-use crate::session::{Session, SessionView, protocol::portal::RunningStatement, settings::identity};
+use super::command::SchemaStatement;
+use crate::session::{Session, SessionView, settings::identity, state::portal::RunningStatement};
 
 /// How long to wait for other sessions to leave a database, for example before DROP DATABASE.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl UtilityStatement for DatabaseStatement {
-    fn has_steps(&self) -> bool {
-        matches!(self, DatabaseStatement::Create { .. })
+/// Runs CREATE, ALTER, DROP or COMMENT ON DATABASE.
+pub(super) async fn run(
+    session: &mut Session,
+    statement: &DatabaseStatement,
+    single: bool,
+) -> SqlResult<RunningStatement> {
+    let tag = match statement {
+        DatabaseStatement::Create { .. } => "CREATE DATABASE",
+        DatabaseStatement::Drop { .. } => "DROP DATABASE",
+        DatabaseStatement::Rename { .. }
+        | DatabaseStatement::Alter { .. }
+        | DatabaseStatement::ResumeJobs { .. }
+        | DatabaseStatement::RefreshVersion { .. } => "ALTER DATABASE",
+        DatabaseStatement::Comment { .. } => "COMMENT",
+    };
+    if !single && matches!(statement, DatabaseStatement::Create { .. } | DatabaseStatement::Drop { .. }) {
+        let message = format!("{tag} cannot run inside a transaction block");
+        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
     }
 
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            let tag = match self {
-                DatabaseStatement::Create { .. } => "CREATE DATABASE",
-                DatabaseStatement::Drop { .. } => "DROP DATABASE",
-                DatabaseStatement::Rename { .. }
-                | DatabaseStatement::Alter { .. }
-                | DatabaseStatement::ResumeJobs { .. }
-                | DatabaseStatement::RefreshVersion { .. } => "ALTER DATABASE",
-                DatabaseStatement::Comment { .. } => "COMMENT",
-            };
-            if !single && matches!(self, DatabaseStatement::Create { .. } | DatabaseStatement::Drop { .. }) {
-                let message = format!("{tag} cannot run inside a transaction block");
-                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+    // Check the privileges before FORCE terminates any session.
+    authorize::database(&session.snapshot(), statement)?;
+    match statement {
+        DatabaseStatement::Create { is_rewind: true, .. } => {
+            return Err(SqlError::syntax("REWIND needs AS OF SYSTEM TIME"));
+        }
+        DatabaseStatement::Create { name, template, .. } => {
+            session.create_database(statement, name, template.as_deref()).await?;
+            return Ok(RunningStatement::new_completed(tag));
+        }
+        DatabaseStatement::Drop { name, force, .. } => {
+            session.transaction().slot_access().check_no_active_slots(name).await?;
+            if let Ok(database) = session.snapshot().database(name) {
+                subscription::check_none(&*session.gateway.catalog_for_drop(database.id).await?, name)?;
             }
+            wait_until_database_unused(&session.view(), name, *force).await?;
+        }
+        DatabaseStatement::Rename { name, .. } => wait_until_database_unused(&session.view(), name, false).await?,
+        DatabaseStatement::Alter { .. }
+        | DatabaseStatement::RefreshVersion { .. }
+        | DatabaseStatement::ResumeJobs { .. }
+        | DatabaseStatement::Comment { .. } => {}
+    }
 
-            // Check the privileges before FORCE terminates any session.
-            authorize::database(&session.snapshot(), self)?;
-            match self {
-                DatabaseStatement::Create { is_rewind: true, .. } => {
-                    return Err(SqlError::syntax("REWIND needs AS OF SYSTEM TIME"));
-                }
-                DatabaseStatement::Create { name, template, .. } => {
-                    session.create_database(self, name, template.as_deref()).await?;
-                    return Ok(RunningStatement::new_completed(tag));
-                }
-                DatabaseStatement::Drop { name, force, .. } => {
-                    session.transaction().slot_access().check_no_active_slots(name).await?;
-                    if let Ok(database) = session.snapshot().database(name) {
-                        subscription::check_none(&*session.gateway.catalog_for_drop(database.id).await?, name)?;
-                    }
-                    wait_until_database_unused(&session.view(), name, *force).await?;
-                }
-                DatabaseStatement::Rename { name, .. } => {
-                    wait_until_database_unused(&session.view(), name, false).await?
-                }
-                DatabaseStatement::Alter { .. }
-                | DatabaseStatement::RefreshVersion { .. }
-                | DatabaseStatement::ResumeJobs { .. }
-                | DatabaseStatement::Comment { .. } => {}
-            }
-
-            let drops_branch = matches!(self, DatabaseStatement::Drop { name, .. }
+    let drops_branch = matches!(statement, DatabaseStatement::Drop { name, .. }
                 if session.snapshot().database(name).is_ok_and(|database| database.origin.is_some()));
-            session.run_schema_change(SchemaStatement::Database(self), single).await?;
+    session.run_schema_change(SchemaStatement::Database(statement), single).await?;
 
-            // If this fails, a periodic job releases the branch's snapshot.
-            if drops_branch && let Err(error) = session.gateway.release_branches().await {
-                tracing::debug!(%error, "the snapshot of a dropped branch was not released yet");
-            }
-            Ok(RunningStatement::new_completed(tag))
-        })
+    // If this fails, a periodic job releases the branch's snapshot.
+    if drops_branch && let Err(error) = session.gateway.release_branches().await {
+        tracing::debug!(%error, "the snapshot of a dropped branch was not released yet");
     }
+    Ok(RunningStatement::new_completed(tag))
 }
 
 impl Session {

@@ -1,10 +1,8 @@
-//! Runs DDL for tables, publications and event triggers, and LOCK TABLE.
+//! Runs DDL for tables and indexes.
 
 use std::sync::Arc;
 
-use analyzer::ddl::{
-    AlterAction, AlterTable, CreateTable, Ddl, DetachMode, EventTriggerStatement, Lock, PublicationStatement,
-};
+use analyzer::ddl::{AlterAction, AlterTable, CreateTable, Ddl, DetachMode, DropOfNothing};
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
@@ -12,75 +10,40 @@ use catalog::{
 use ddl::table::{alter_table, definition};
 use futures::future::BoxFuture;
 
-use super::{UtilityStatement, command::SchemaStatement};
-use crate::session::{Session, protocol::portal::RunningStatement, settings::log_settings::LogClass};
+use super::command::SchemaStatement;
+use crate::session::{Session, TransactionAccess, state::portal::RunningStatement};
 
-/// A parsed statement together with its SQL text.
-#[derive(Debug)]
-pub(super) struct StatementWithSql<T> {
-    pub statement: T,
-    pub sql: String,
-}
-
-impl UtilityStatement for PublicationStatement {
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(session.run_schema_change(SchemaStatement::Publication(self), single))
-    }
-}
-
-impl UtilityStatement for EventTriggerStatement {
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(session.run_schema_change(SchemaStatement::EventTrigger(self), single))
-    }
-}
-
-impl UtilityStatement for analyzer::ddl::DropOfNothing {
-    fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            let notices = ddl::drop::of_nothing(&session.snapshot(), self)?;
-            session.outbox.add_notices(notices);
-            Ok(RunningStatement::new_completed(self.tag))
-        })
-    }
-}
-
-impl UtilityStatement for StatementWithSql<Lock> {
-    fn log_class(&self) -> LogClass {
-        LogClass::All
-    }
-
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move { session.transaction().run_lock_table(&self.statement, &self.sql, single).await })
-    }
-}
-
-impl UtilityStatement for StatementWithSql<Ddl> {
-    fn log_class(&self) -> LogClass {
-        if matches!(self.statement, Ddl::Truncate(_)) { LogClass::Mod } else { LogClass::Ddl }
-    }
-
-    fn has_steps(&self) -> bool {
-        matches!(&self.statement, Ddl::CreateTable(create) if !create.likes.is_empty())
-    }
-
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        let change = SchemaStatement::Ddl(&self.statement, &self.sql);
-        let sql = &self.sql;
-        match &self.statement {
-            Ddl::CreateTable(create) if self.has_steps() => Box::pin(session.create_table_like(create, sql, single)),
-            Ddl::Truncate(truncate) => Box::pin(session.run_truncate(change, truncate, single)),
-            Ddl::AlterTable(alter) if alter_table::is_of_view(&session.snapshot(), alter) => {
-                Box::pin(session.run_schema_change(SchemaStatement::Define(sql, "ALTER TABLE"), single))
-            }
-            Ddl::AlterTable(alter)
-                if matches!(alter.actions[..], [AlterAction::Detach { mode: DetachMode::Concurrently, .. }]) =>
-            {
-                Box::pin(session.detach_partition_concurrently(change, alter, sql, single))
-            }
-            Ddl::AlterTable(_) if single => Box::pin(session.alter_table_alone(&self.statement, sql)),
-            _ => Box::pin(session.run_schema_change(change, single)),
+/// Runs DDL for tables and indexes.
+pub(super) fn run<'a>(
+    session: &'a mut Session,
+    ddl: &'a Ddl,
+    sql: &'a str,
+    single: bool,
+) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+    let change = SchemaStatement::Ddl(ddl, sql);
+    match ddl {
+        Ddl::CreateTable(create) if !create.likes.is_empty() => {
+            Box::pin(session.create_table_like(create, sql, single))
         }
+        Ddl::Truncate(truncate) => Box::pin(session.run_truncate(change, truncate, single)),
+        Ddl::AlterTable(alter) if alter_table::is_of_view(&session.snapshot(), alter) => {
+            Box::pin(session.run_schema_change(SchemaStatement::Define(sql, "ALTER TABLE"), single))
+        }
+        Ddl::AlterTable(alter)
+            if matches!(alter.actions[..], [AlterAction::Detach { mode: DetachMode::Concurrently, .. }]) =>
+        {
+            Box::pin(session.detach_partition_concurrently(change, alter, sql, single))
+        }
+        Ddl::AlterTable(_) if single => Box::pin(session.alter_table_alone(ddl, sql)),
+        _ => Box::pin(session.run_schema_change(change, single)),
     }
+}
+
+/// Runs DROP IF EXISTS for an object that cannot exist.
+pub(super) fn drop_nothing(access: TransactionAccess<'_>, drop: &DropOfNothing) -> SqlResult<RunningStatement> {
+    let notices = ddl::drop::of_nothing(&access.snapshot(), drop)?;
+    access.outbox.add_notices(notices);
+    Ok(RunningStatement::new_completed(drop.tag))
 }
 
 impl Session {
@@ -109,7 +72,7 @@ impl Session {
 
         let waiter = self.transaction().kv_txn_for_locks().await?;
         let gateway = Arc::clone(&self.gateway);
-        let lock_request = self.settings.table_lock_request(sql);
+        let lock_request = self.state.settings.table_lock_request(sql);
         self.guard().run(gateway.users_ended(self.snapshot().relation_id(parent.id), &waiter, &lock_request)).await?;
         // That transaction served only to wait. Names may have changed meanwhile, so the tables are found by id.
         self.rollback();

@@ -6,24 +6,13 @@ use std::{collections::BTreeSet, sync::Arc};
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
-    changes::CatalogChanges,
-    error::{SqlError, SqlResult},
+    error::SqlResult,
 };
 use ddl::{PendingDdl, object, table::typed_table};
 use futures::FutureExt;
 
 use super::command::{SchemaStatement, update_dependent_objects};
-use crate::session::Session;
-
-/// The outcome of a dry run.
-#[derive(Default)]
-pub(crate) struct DdlDryRun {
-    /// The statement's changes. Each table has its present storage id and persistence, although its rows may not fit
-    /// the descriptor.
-    pub changes: CatalogChanges,
-    /// The statement's notices.
-    pub notices: Vec<SqlError>,
-}
+use crate::session::{Session, state::ddl_commands::DdlDryRun};
 
 impl DdlDryRun {
     /// Returns `catalog` with the statement's changes.

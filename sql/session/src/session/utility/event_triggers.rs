@@ -15,12 +15,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::Datum,
 };
-use ddl::{
-    PendingDdl,
-    command_report::{DroppedObjects, ExecutedCommand},
-    drop::Request,
-    object::event_trigger,
-};
+use ddl::{PendingDdl, command_report::ExecutedCommand, drop::Request, object::event_trigger};
 use gateway::thread;
 use pg::{ObjectKind, ParsedStatement, Rows};
 use syntax::split_points;
@@ -28,30 +23,20 @@ use syntax::split_points;
 use super::{
     access,
     command::{MAX_DDL_RETRIES, SchemaStatement},
-    table_rewrite::TableRewriteEventState,
 };
 use crate::{
     plan::PlanKind,
     session::{
         Session, SessionView, TransactionAccess,
         host::HostScope,
-        protocol::portal::{Portal, RunningStatement},
-        transaction::FunctionAndTriggerState,
+        state::{
+            ddl_commands::EventTriggerState,
+            mark::Undo,
+            portal::{Portal, RunningStatement},
+            statement::StatementState,
+        },
     },
 };
-
-/// What the event triggers of one running DDL command can ask about it.
-#[derive(Default)]
-pub(crate) struct EventTriggerState {
-    tag: &'static str,
-    /// The event whose triggers are running; `None` while the command itself runs.
-    pub event: Option<DdlEvent>,
-    /// The command once it has run. For CREATE SCHEMA, the statements within it follow.
-    executed_commands: Vec<ExecutedCommand>,
-    dropped_objects: Option<DroppedObjects>,
-    /// The command's events `table_rewrite`.
-    pub rewrites: TableRewriteEventState,
-}
 
 /// Returns the error for a function that is called outside of `place` (39P03).
 fn not_in_trigger_error(function: &str, place: &str) -> SqlError {
@@ -98,7 +83,7 @@ pub(crate) fn written_ids(pending: &PendingDdl) -> Vec<u32> {
     ids
 }
 
-impl FunctionAndTriggerState {
+impl StatementState {
     pub(crate) fn innermost_event_trigger_state(&mut self) -> SqlResult<&mut EventTriggerState> {
         self.ddl_commands.last_mut().ok_or_else(|| SqlError::internal("no DDL command runs"))
     }
@@ -140,35 +125,32 @@ impl Session {
         };
 
         // A statement within CREATE SCHEMA fires no events of its own. It is reported with that command.
-        let frames = &self.transaction.routines.ddl_commands;
+        let frames = &self.statement.ddl_commands;
         if frames.last().is_some_and(|frame| frame.tag == "CREATE SCHEMA" && frame.event.is_none()) {
             let mut runner = EventTriggerRunner { session: self, parsed: &parsed, command: &command };
             let (statement, executed) = runner.run_and_record_command(portal, false).await?;
-            self.transaction.routines.innermost_event_trigger_state()?.executed_commands.push(executed);
+            self.statement.innermost_event_trigger_state()?.executed_commands.push(executed);
             return Ok(statement);
         }
 
         let depth = frames.len();
-        let checkpoint = self.take_retry_checkpoint();
+        let mark = self.mark(Undo::Retry);
         let mut retries = 0;
         loop {
-            self.transaction
-                .routines
-                .ddl_commands
-                .push(EventTriggerState { tag: command.tag, ..EventTriggerState::default() });
+            self.statement.ddl_commands.push(EventTriggerState { tag: command.tag, ..EventTriggerState::default() });
             let mut runner = EventTriggerRunner { session: self, parsed: &parsed, command: &command };
             let result = runner.run_with_start_and_end_events(portal, single).await;
-            self.transaction.routines.ddl_commands.truncate(depth);
+            self.statement.ddl_commands.truncate(depth);
 
             match result {
                 Err(error)
                     if single
                         && !command.is_concurrent
-                        && self.transaction.may_retry(&error)
+                        && self.statement.may_retry(&error)
                         && retries < MAX_DDL_RETRIES =>
                 {
                     retries += 1;
-                    self.roll_back_and_back_off(&checkpoint).await?;
+                    self.roll_back_and_back_off(&mark).await?;
                 }
                 other => return other,
             }
@@ -177,7 +159,7 @@ impl Session {
 
     /// Calls the triggers of an event of the innermost running command. Must be called on the session's thread.
     pub(crate) fn call_event_triggers(&mut self, event: DdlEvent) -> SqlResult<()> {
-        let frame = self.transaction.routines.innermost_event_trigger_state()?;
+        let frame = self.statement.innermost_event_trigger_state()?;
         frame.event = Some(event);
         let tag = frame.tag;
         let catalog = self.snapshot();
@@ -186,7 +168,7 @@ impl Session {
                 Ok(executor::routine::call_event_trigger(runtime, id, event, tag)?)
             })?;
         }
-        self.transaction.routines.innermost_event_trigger_state()?.event = None;
+        self.statement.innermost_event_trigger_state()?.event = None;
         Ok(())
     }
 }
@@ -233,7 +215,7 @@ impl EventTriggerRunner<'_> {
         self.session.fire_remaining_rewrite_events()?;
 
         // Record what the command has done, for the functions by which the remaining triggers ask about it.
-        let frame = self.session.transaction.routines.innermost_event_trigger_state()?;
+        let frame = self.session.statement.innermost_event_trigger_state()?;
         frame.dropped_objects =
             named_objects.map(|objects| executed.dropped(objects)).filter(|dropped| !dropped.is_empty());
         frame.executed_commands.insert(0, executed);
@@ -259,9 +241,7 @@ impl EventTriggerRunner<'_> {
         let earlier_notices = self.session.outbox.notice_count();
         let statement = self.session.run_utility_statement(portal, single).await;
         // A dry run for `table_rewrite` may already have sent some of the command's notices.
-        self.session
-            .outbox
-            .drop_repeated_notices(earlier_notices, self.session.transaction.routines.notices_sent_by_dry_run());
+        self.session.outbox.drop_repeated_notices(earlier_notices, self.session.statement.notices_sent_by_dry_run());
         self.session.discard_hidden_notices(earlier_notices);
         self.session.outbox.order_notices(earlier_notices, &self.session.backend);
         let statement = statement?;
@@ -349,8 +329,7 @@ pub(crate) fn may_fire_event_triggers(access: &mut TransactionAccess<'_>, portal
 
 /// Implements `pg_event_trigger_ddl_commands`, which is called `name`.
 pub(crate) fn executed_command_rows(view: &SessionView<'_>, name: &str) -> SqlResult<Rows> {
-    let frame =
-        view.transaction.routines.firing_event_trigger_state(None).ok_or_else(|| not_in_trigger_error(name, "an"))?;
+    let frame = view.statement.firing_event_trigger_state(None).ok_or_else(|| not_in_trigger_error(name, "an"))?;
     let catalog = view.snapshot();
     Ok(frame.executed_commands.iter().map(|command| command.rows(&catalog)).collect::<SqlResult<Vec<_>>>()?.concat())
 }

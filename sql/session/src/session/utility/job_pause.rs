@@ -13,7 +13,7 @@ use catalog::{
 };
 use ddl::{PendingDdl, database::job_pause::is_mark_known};
 
-use super::{command::SchemaStatement, cron::CreatePgCron};
+use super::{classify::extension_statement, command::SchemaStatement, statement::UtilityStatement};
 use crate::session::Session;
 
 /// Returns whether a statement has given a table its TTL, or installs `pg_cron`. The extension may have existed, but
@@ -21,7 +21,12 @@ use crate::session::Session;
 fn brings_jobs(statement: SchemaStatement<'_>, before: &CatalogSnapshot, after: &CatalogSnapshot) -> bool {
     match statement {
         SchemaStatement::Define(sql, "CREATE EXTENSION") => {
-            pg::parse(sql).is_ok_and(|parsed| parsed.iter().any(CreatePgCron::matches_statement))
+            let classify = |parsed| extension_statement(parsed, sql);
+            let statements = pg::parse(sql).unwrap_or_default();
+            statements
+                .iter()
+                .filter_map(classify)
+                .any(|statement| matches!(statement, UtilityStatement::CreatePgCron(_)))
         }
         SchemaStatement::Ddl(Ddl::CreateTable(_) | Ddl::AlterTable(_), _) => {
             let lacked_ttl = |id: u32| before.by_id(id).is_none_or(|table| table.ttl_expression().is_none());
@@ -86,8 +91,9 @@ impl Session {
     /// Returns whether the session has the settings with which each script of pg_dump, and each connection of
     /// pg_restore, begins.
     fn is_loading_dump(&self) -> bool {
-        let has_value = |name: &str, expected: &str| self.settings.show(name).is_ok_and(|value| value == expected);
-        self.settings.search_path().iter().all(String::is_empty)
+        let has_value =
+            |name: &str, expected: &str| self.state.settings.show(name).is_ok_and(|value| value == expected);
+        self.state.settings.search_path().iter().all(String::is_empty)
             && has_value("check_function_bodies", "off")
             && has_value("client_min_messages", "warning")
     }

@@ -14,7 +14,6 @@ use catalog::{
     types::FormatSettings,
 };
 use ddl::{PendingDdl, constraint::foreign_key};
-use futures::future::BoxFuture;
 use gateway::{backend::Backend, table_locks::TableLockRequest};
 use pg::maintenance::{Maintenance, MaintenanceTarget, RelationName};
 use table::{
@@ -23,66 +22,54 @@ use table::{
     statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET, partitioned::store_row_counts},
 };
 
-use super::{UtilityStatement, command::SchemaStatement};
+use super::{command::SchemaStatement, statement::CLUSTER_TAG};
 use crate::session::{
     Session, SessionView, TransactionAccess,
     host::evaluator::SessionEvaluator,
-    protocol::{outbox::Outbox, portal::RunningStatement},
-    settings::{STATISTICS_TARGET_SETTING, log_settings::LogClass},
+    settings::definitions::STATISTICS_TARGET_SETTING,
+    state::{outbox::Outbox, portal::RunningStatement},
     transaction::table_locks,
 };
 
 const PG_CATALOG: &str = "pg_catalog";
-const CLUSTER_TAG: &str = "CLUSTER";
 
-impl UtilityStatement for Maintenance {
-    fn log_class(&self) -> LogClass {
-        if self.tag == CLUSTER_TAG { LogClass::Ddl } else { LogClass::All }
+/// Runs VACUUM, ANALYZE, CLUSTER or the like.
+pub(super) async fn run(session: &mut Session, statement: &Maintenance, single: bool) -> SqlResult<RunningStatement> {
+    if let Some(command) = statement.alone {
+        session.view().prevent_in_transaction_block(command)?;
+    }
+    // Index expressions can call functions, which must not start another VACUUM or ANALYZE.
+    let is_vacuum = matches!(statement.tag, "VACUUM" | "ANALYZE");
+    let was_in_vacuum = session.statement.is_in_vacuum;
+    if is_vacuum && was_in_vacuum {
+        let message = format!("{} cannot be executed from VACUUM or ANALYZE", statement.tag);
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
 
-    fn has_steps(&self) -> bool {
-        self.index.is_some()
+    // `kept` lists the tables that the statement names.
+    let catalog = session.snapshot();
+    for target in &statement.kept {
+        check_target_exists(&catalog, target)?;
+    }
+    if let (CLUSTER_TAG, [target]) = (statement.tag, &statement.kept[..]) {
+        session.check_and_record_cluster_index(target, statement.index.as_deref()).await?;
     }
 
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            if let Some(command) = self.alone {
-                session.transaction.prevent_in_transaction_block(command, &session.backend)?;
-            }
-            // Index expressions can call functions, which must not start another VACUUM or ANALYZE.
-            let is_vacuum = matches!(self.tag, "VACUUM" | "ANALYZE");
-            let was_in_vacuum = session.transaction.routines.is_in_vacuum;
-            if is_vacuum && was_in_vacuum {
-                let message = format!("{} cannot be executed from VACUUM or ANALYZE", self.tag);
-                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-            }
-
-            // `kept` lists the tables that the statement names.
-            let catalog = session.snapshot();
-            for target in &self.kept {
-                check_target_exists(&catalog, target)?;
-            }
-            if let (CLUSTER_TAG, [target]) = (self.tag, &self.kept[..]) {
-                session.check_and_record_cluster_index(target, self.index.as_deref()).await?;
-            }
-
-            for target in self.kept.iter().filter(|_| self.tag != CLUSTER_TAG) {
-                warn_if_system_table_denied(&session.backend, &mut session.outbox, self, &target.table, &catalog);
-            }
-            for target in self.kept.iter().filter(|target| target.only && self.tag == "VACUUM") {
-                let (schema, name) = &target.table;
-                if catalog.resolve(schema.as_deref(), name).is_ok_and(|table| table.family.partitioned_by.is_some()) {
-                    let message = format!("VACUUM ONLY of partitioned table \"{name}\" has no effect");
-                    session.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
-                }
-            }
-
-            session.transaction.routines.is_in_vacuum |= is_vacuum;
-            let result = session.vacuum_analyze_or_cluster(self, &catalog, single).await;
-            session.transaction.routines.is_in_vacuum = was_in_vacuum;
-            result.map(|()| RunningStatement::new_completed(self.tag))
-        })
+    for target in statement.kept.iter().filter(|_| statement.tag != CLUSTER_TAG) {
+        warn_if_system_table_denied(&session.backend, &mut session.outbox, statement, &target.table, &catalog);
     }
+    for target in statement.kept.iter().filter(|target| target.only && statement.tag == "VACUUM") {
+        let (schema, name) = &target.table;
+        if catalog.resolve(schema.as_deref(), name).is_ok_and(|table| table.family.partitioned_by.is_some()) {
+            let message = format!("VACUUM ONLY of partitioned table \"{name}\" has no effect");
+            session.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+        }
+    }
+
+    session.statement.is_in_vacuum |= is_vacuum;
+    let result = session.vacuum_analyze_or_cluster(statement, &catalog, single).await;
+    session.statement.is_in_vacuum = was_in_vacuum;
+    result.map(|()| RunningStatement::new_completed(statement.tag))
 }
 
 /// Returns the tables that a VACUUM, ANALYZE or CLUSTER works on: the named ones with their descendants, or all if none
@@ -146,7 +133,7 @@ impl Session {
         let role = (!catalog.acts_as(catalog.user(), owner)).then_some(owner);
         let depth = self.settings_editor().enter_function_frame(&[], role)?;
         let result = self.run_schema_change(SchemaStatement::Ddl(&alter, CLUSTER_TAG), false).await;
-        self.settings.leave_function_frames(depth);
+        self.state.settings.leave_function_frames(depth);
         result.map(drop)
     }
 
@@ -225,7 +212,7 @@ impl Session {
         let rewrites = statement.full || statement.tag == CLUSTER_TAG;
         let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
         let lock_request =
-            TableLockRequest { wait: !statement.skip_locked, ..self.settings.table_lock_request(statement.tag) };
+            TableLockRequest { wait: !statement.skip_locked, ..self.state.settings.table_lock_request(statement.tag) };
         self.transaction().check_not_past_or_standby(statement.tag)?;
         // Wait for a valid catalog lease. A table that this transaction has created is invisible to others, and needs
         // no lock.

@@ -8,66 +8,47 @@ use catalog::{
     name::{RelationName, quoted},
 };
 use ddl::table::materialized::{self, Change};
-use futures::future::BoxFuture;
 use pg::{Value, aliases};
 use syntax::Command;
 
-use super::{UtilityStatement, command::SchemaStatement};
+use super::command::SchemaStatement;
 use crate::{
     plan::QueryStatement,
     session::{
         Session,
-        protocol::portal::RunningStatement,
         query::{
             create_as::{CreateAsOutcome, grant_owner_write_privileges, set_table_access_control},
             execute_arguments::Arguments,
         },
+        state::portal::RunningStatement,
     },
 };
 
-/// A parsed CREATE MATERIALIZED VIEW statement.
-#[derive(Debug)]
-pub(super) struct CreateMaterializedView(pub CreateTableAs);
+/// Runs CREATE MATERIALIZED VIEW.
+pub(super) async fn create(session: &mut Session, create: &CreateTableAs, single: bool) -> SqlResult<RunningStatement> {
+    session.ensure_open_transaction()?;
+    let tag = match session.create_materialized_view(create).await? {
+        CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
+        CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE MATERIALIZED VIEW".to_owned(),
+    };
 
-impl UtilityStatement for CreateMaterializedView {
-    fn has_steps(&self) -> bool {
-        true
+    if single {
+        session.commit().await?;
     }
-
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            session.ensure_open_transaction()?;
-            let tag = match session.create_materialized_view(&self.0).await? {
-                CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
-                CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE MATERIALIZED VIEW".to_owned(),
-            };
-
-            if single {
-                session.commit().await?;
-            }
-            Ok(RunningStatement::new_completed(tag))
-        })
-    }
+    Ok(RunningStatement::new_completed(tag))
 }
 
-impl UtilityStatement for Refresh {
-    fn has_steps(&self) -> bool {
-        true
+/// Runs REFRESH MATERIALIZED VIEW.
+pub(super) async fn refresh(session: &mut Session, refresh: &Refresh, single: bool) -> SqlResult<RunningStatement> {
+    session.ensure_open_transaction()?;
+    if refresh.with_data {
+        session.view().check_database_size()?;
     }
-
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            session.ensure_open_transaction()?;
-            if self.with_data {
-                session.view().check_database_size()?;
-            }
-            session.refresh_materialized_view(&self.name, self.concurrently, self.with_data).await?;
-            if single {
-                session.commit().await?;
-            }
-            Ok(RunningStatement::new_completed("REFRESH MATERIALIZED VIEW"))
-        })
+    session.refresh_materialized_view(&refresh.name, refresh.concurrently, refresh.with_data).await?;
+    if single {
+        session.commit().await?;
     }
+    Ok(RunningStatement::new_completed("REFRESH MATERIALIZED VIEW"))
 }
 
 impl Session {

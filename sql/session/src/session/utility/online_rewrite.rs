@@ -19,7 +19,10 @@ use catalog::{
 };
 
 use super::command::SchemaStatement;
-use crate::session::{Session, protocol::portal::RunningStatement};
+use crate::session::{
+    Session,
+    state::{mark::Undo, portal::RunningStatement},
+};
 
 fn is_deadlock(error: &SqlError) -> bool {
     error.sqlstate == SqlState::DEADLOCK_DETECTED
@@ -29,7 +32,7 @@ impl Session {
     /// Runs and commits an ALTER TABLE that is its own transaction.
     pub(super) async fn alter_table_alone(&mut self, ddl: &Ddl, sql: &str) -> SqlResult<RunningStatement> {
         let statement = SchemaStatement::Ddl(ddl, sql);
-        let checkpoint = self.take_retry_checkpoint();
+        let mark = self.mark(Undo::Retry);
         let mut waits = 0;
         loop {
             let error = match self.run_schema_change(statement, true).await {
@@ -41,16 +44,16 @@ impl Session {
                 1 => is_deadlock(&error),
                 _ => false,
             };
-            if !may_be_premature || !self.is_before_late_lock(ddl) || self.transaction.has_lasting_effect {
+            if !may_be_premature || !self.is_before_late_lock(ddl) || self.statement.has_lasting_effect {
                 return Err(error);
             }
 
-            self.roll_back_for_retry(&checkpoint);
+            self.roll_back_for_retry(&mark);
             self.transaction().begin_schema_change(statement).await?;
             waits += 1;
             // The last attempt keeps the lock, so that no further user can get in its way.
             if waits == 1 {
-                self.roll_back_for_retry(&checkpoint);
+                self.roll_back_for_retry(&mark);
             }
         }
     }
@@ -58,7 +61,7 @@ impl Session {
     /// Returns whether the transaction has begun an online rewrite, and has not yet locked out the table's other users.
     fn is_before_late_lock(&self, ddl: &Ddl) -> bool {
         let Some(table) = ddl::locks::online(ddl, &self.snapshot()) else { return false };
-        let held = self.transaction.fence.held(table);
+        let held = self.state.transaction.fence.held(table);
         held.cover(Mode::ShareUpdateExclusive) && !held.cover(Mode::AccessExclusive)
     }
 }

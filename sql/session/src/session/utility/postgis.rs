@@ -7,60 +7,40 @@ use catalog::{
     snapshot::extension_files::ControlFile,
 };
 use ddl::object::script_extension::Change;
-use futures::future::BoxFuture;
 use gateway::thread;
-use pg::{
-    ParsedStatement,
-    extensions::{Statement, postgis, with_schema},
-};
+use pg::extensions::{postgis, with_schema};
 
 use super::{
-    UtilityStatement, command::SchemaStatement, extension_script::CREATE_TAG, extension_script::error_place::ScriptText,
+    command::SchemaStatement,
+    extension_script::{CREATE_TAG, error_place::ScriptText},
 };
-use crate::session::{Session, protocol::portal::RunningStatement};
+use crate::session::{Session, state::portal::RunningStatement};
 
-/// The text of a CREATE EXTENSION statement for `postgis`.
-#[derive(Debug)]
-pub(super) struct CreatePostgis(pub String);
-
-impl CreatePostgis {
-    pub(super) fn matches_statement(parsed: &ParsedStatement) -> bool {
-        matches!(Statement::of(parsed), Ok(Some(Statement::Create(create))) if create.name == postgis::NAME)
+/// Runs CREATE EXTENSION for `postgis`.
+pub(super) async fn create_extension(session: &mut Session, sql: &str, single: bool) -> SqlResult<RunningStatement> {
+    thread::enter().await?;
+    session.ensure_open_transaction()?;
+    session.catalog.held().await?;
+    if session.snapshot().running_extension().is_some() {
+        return Err(SqlError::unsupported("CREATE or ALTER EXTENSION within an extension's script"));
     }
-}
+    session.run_schema_change(SchemaStatement::Define(sql, CREATE_TAG), false).await?;
 
-impl UtilityStatement for CreatePostgis {
-    fn has_steps(&self) -> bool {
-        true
+    // An extension that existed before has the record of its table.
+    let catalog = session.snapshot();
+    if let Some(new) = catalog.extension(postgis::NAME).filter(|object| object.script_extension().is_none()) {
+        // The table belongs to `postgres` like the other members, whoever installs the extension.
+        let settings = ["search_path=pg_catalog, pg_temp".to_owned()];
+        let depth = session.settings_editor().enter_function_frame(&settings, Some(POSTGRES_OID))?;
+        let result = session.create_systems_table(&new.schema).await;
+        session.state.settings.leave_function_frames(depth);
+        result.map_err(SqlError::without_position)?;
     }
 
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            thread::enter().await?;
-            session.ensure_open_transaction()?;
-            session.catalog.held().await?;
-            if session.snapshot().running_extension().is_some() {
-                return Err(SqlError::unsupported("CREATE or ALTER EXTENSION within an extension's script"));
-            }
-            session.run_schema_change(SchemaStatement::Define(&self.0, CREATE_TAG), false).await?;
-
-            // An extension that existed before has the record of its table.
-            let catalog = session.snapshot();
-            if let Some(new) = catalog.extension(postgis::NAME).filter(|object| object.script_extension().is_none()) {
-                // The table belongs to `postgres` like the other members, whoever installs the extension.
-                let settings = ["search_path=pg_catalog, pg_temp".to_owned()];
-                let depth = session.settings_editor().enter_function_frame(&settings, Some(POSTGRES_OID))?;
-                let result = session.create_systems_table(&new.schema).await;
-                session.settings.leave_function_frames(depth);
-                result.map_err(SqlError::without_position)?;
-            }
-
-            if single {
-                session.commit().await?;
-            }
-            Ok(RunningStatement::new_completed(CREATE_TAG))
-        })
+    if single {
+        session.commit().await?;
     }
+    Ok(RunningStatement::new_completed(CREATE_TAG))
 }
 
 impl Session {

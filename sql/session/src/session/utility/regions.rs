@@ -22,8 +22,7 @@ use syntax::{
 use super::command::SchemaStatement;
 use crate::session::{
     Session,
-    protocol::{outbox::Outbox, portal::RunningStatement},
-    query::run::run_interruptible,
+    state::{outbox::Outbox, portal::RunningStatement},
 };
 
 impl Session {
@@ -46,7 +45,7 @@ impl Session {
         };
         if let Some(table) = table {
             self.snapshot().check_owner(&Securable::table(&table))?;
-            let keys = eval_split_keys(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
+            let keys = eval_split_keys(&self.gateway, &self.state.settings.format, &mut self.outbox, &table, split)?;
             self.split_at_keys(keys).await?;
         }
         Ok(RunningStatement::new_completed(tag))
@@ -60,7 +59,7 @@ impl Session {
     ) -> SqlResult<RunningStatement> {
         // Validate the SPLIT clause before creating anything.
         let described = create_table::described(create, &self.snapshot())?;
-        with_constant_eval_env(&self.gateway, &self.settings.format, |env| {
+        with_constant_eval_env(&self.gateway, &self.state.settings.format, |env| {
             split_keys::keys(&described, None, &split.borders, env)
         })?;
 
@@ -72,7 +71,7 @@ impl Session {
         let snapshot = self.snapshot();
         // If the table already existed, IF NOT EXISTS has raised its notice, and nothing is split.
         if !existed && let Some(table) = snapshot.table(&described.schema, &described.name).cloned() {
-            let keys = eval_split_keys(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
+            let keys = eval_split_keys(&self.gateway, &self.state.settings.format, &mut self.outbox, &table, split)?;
             if let Err(error) = self.split_at_keys(keys).await {
                 let message = format!("the table was created and its regions were not split: {}", error.message);
                 self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
@@ -83,7 +82,7 @@ impl Session {
 
     /// Asks PD to split regions at `keys`, and waits until each key is a region boundary.
     async fn split_at_keys(&mut self, keys: Vec<Bytes>) -> SqlResult<()> {
-        run_interruptible(self, split_at(self.gateway.config().clone(), keys)).await
+        self.guard().run(split_at(self.gateway.config().clone(), keys)).await
     }
 }
 

@@ -18,57 +18,37 @@ use ddl::{
     final_commit::FinalCommit,
     index::{abandon_build, not_created, reindex::Rebuild, set_state},
 };
-use futures::future::BoxFuture;
 use pg::maintenance::{Reindex, ReindexScope};
 use table::{codec::IndexCodec, constraint::unique::all_distinct, write::Target};
 
-use super::UtilityStatement;
-use crate::session::{
-    Session, TransactionAccess, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement,
-    settings::log_settings::LogClass,
-};
+use crate::session::{Session, TransactionAccess, host::evaluator::SessionEvaluator, state::portal::RunningStatement};
 
 const COMMAND_TAG: &str = "REINDEX";
 
 /// A table's id, and the ids of the indexes to rebuild. `None` means all indexes.
 type ReindexTarget = (u32, Option<Vec<u32>>);
 
-impl UtilityStatement for Reindex {
-    fn log_class(&self) -> LogClass {
-        LogClass::All
+/// Runs REINDEX.
+pub(super) async fn run(session: &mut Session, reindex: &Reindex, single: bool) -> SqlResult<RunningStatement> {
+    check_not_in_block(single || !reindex.concurrently, "CONCURRENTLY")?;
+    session.transaction().check_not_past_or_standby(COMMAND_TAG)?;
+    // Wait for a valid catalog lease, without which this node's catalog may be stale.
+    session.catalog.held().await?;
+
+    for (table, indexes) in indexes_to_rebuild(&mut session.transaction(), reindex, single)? {
+        session.reindex_table(table, indexes.as_deref(), reindex.concurrently).await?;
+        if single {
+            session.commit().await?;
+        }
+        if reindex.concurrently {
+            session.wait_for_index_users(table).await?;
+        }
     }
 
-    fn may_fire_event_triggers(&self) -> bool {
-        true
+    if single {
+        session.commit().await?;
     }
-
-    fn has_steps(&self) -> bool {
-        true
-    }
-
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            check_not_in_block(single || !self.concurrently, "CONCURRENTLY")?;
-            session.transaction().check_not_past_or_standby(COMMAND_TAG)?;
-            // Wait for a valid catalog lease, without which this node's catalog may be stale.
-            session.catalog.held().await?;
-
-            for (table, indexes) in indexes_to_rebuild(&mut session.transaction(), self, single)? {
-                session.reindex_table(table, indexes.as_deref(), self.concurrently).await?;
-                if single {
-                    session.commit().await?;
-                }
-                if self.concurrently {
-                    session.wait_for_index_users(table).await?;
-                }
-            }
-
-            if single {
-                session.commit().await?;
-            }
-            Ok(RunningStatement::new_completed(COMMAND_TAG))
-        })
-    }
+    Ok(RunningStatement::new_completed(COMMAND_TAG))
 }
 
 /// Fails with 25001 if a form of REINDEX that commits internally is used inside a transaction block.
@@ -168,7 +148,7 @@ impl Session {
                 _ => {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", id, index.descriptor.id);
                     let holder = self.transaction().kv_txn_for_locks().await?;
-                    let lock_request = self.settings.table_lock_request(COMMAND_TAG);
+                    let lock_request = self.state.settings.table_lock_request(COMMAND_TAG);
                     let database = self.backend.database.id;
                     let guard = self.guard();
                     let evaluator = &SessionEvaluator::for_maintenance(self, &target.table);
@@ -199,7 +179,7 @@ impl Session {
 
         let waiter = self.transaction().kv_txn_for_locks().await?;
         let gateway = Arc::clone(&self.gateway);
-        let lock_request = self.settings.table_lock_request(COMMAND_TAG);
+        let lock_request = self.state.settings.table_lock_request(COMMAND_TAG);
         self.guard().run(gateway.users_ended(self.snapshot().relation_id(id), &waiter, &lock_request)).await?;
         // That transaction served only to wait.
         self.rollback();
@@ -246,7 +226,7 @@ impl Session {
 
         // An invalid index is complete now, so it becomes valid when the transaction commits.
         if !index.public {
-            let base = self.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
+            let base = self.state.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
             let complete_at = reader.main().read_ts().await?;
             let pending =
                 self.ensure_open_transaction()?.pending.get_or_insert_with(|| Arc::new(PendingDdl::new(&base)));
@@ -256,7 +236,7 @@ impl Session {
             let is_delete_only = false;
             set_state(&mut valid, index.id, is_public, is_delete_only);
             Arc::make_mut(pending).put_indexed(Arc::new(valid), index.id, complete_at);
-            self.name_resolution.schema_changes += 1;
+            self.state.name_resolution.schema_changes += 1;
         }
         Ok(())
     }

@@ -12,7 +12,6 @@ use catalog::{
     types::Datum,
 };
 use ddl::{PendingDdl, replication::subscription::changed};
-use futures::future::BoxFuture;
 use gateway::{
     Gateway,
     liveness::{LivenessRule, is_alive},
@@ -28,20 +27,20 @@ use replication::{
 };
 
 use super::command::SchemaStatement;
-use crate::session::{
-    Session, SessionView, TransactionAccess, functions::origins, protocol::portal::RunningStatement,
-    utility::UtilityStatement,
-};
+use crate::session::{Session, SessionView, TransactionAccess, functions::origins, state::portal::RunningStatement};
 
 /// How often DROP SUBSCRIPTION tries to take the origin, which a starting worker may get first.
 const MAX_ORIGIN_TAKEOVER_ATTEMPTS: u32 = 20;
 /// The `pg_proc.oid` of `pg_stat_reset_subscription_stats`.
 const RESET_STATS_FUNCTION_OID: u32 = 6232;
 
-impl UtilityStatement for SubscriptionStatement {
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(SubscriptionCommand { session, statement: self, is_autocommit: single }.run())
-    }
+/// Runs CREATE, ALTER or DROP SUBSCRIPTION.
+pub(super) async fn run(
+    session: &mut Session,
+    statement: &SubscriptionStatement,
+    single: bool,
+) -> SqlResult<RunningStatement> {
+    SubscriptionCommand { session, statement, is_autocommit: single }.run().await
 }
 
 fn notice(severity: Severity, message: impl Into<String>) -> SqlError {
@@ -78,7 +77,7 @@ impl SubscriptionCommand<'_> {
         );
         if creates_slot {
             let command = "CREATE SUBSCRIPTION ... WITH (create_slot = true)";
-            self.session.transaction.prevent_in_transaction_block(command, &self.session.backend)?;
+            self.session.view().prevent_in_transaction_block(command)?;
         }
 
         // Compute the subscription as the statement would leave it, from the newest catalog.
@@ -121,16 +120,14 @@ impl SubscriptionCommand<'_> {
                 }
                 Ok(())
             }
-            SubscriptionAction::Refresh(_) => self
-                .session
-                .transaction
-                .prevent_in_transaction_block("ALTER SUBSCRIPTION ... REFRESH", &self.session.backend),
-            SubscriptionAction::ChangePublications(..) if self.statement.fetches_tables().is_some() => self
-                .session
-                .transaction
-                .prevent_in_transaction_block("ALTER SUBSCRIPTION with refresh", &self.session.backend),
+            SubscriptionAction::Refresh(_) => {
+                self.session.view().prevent_in_transaction_block("ALTER SUBSCRIPTION ... REFRESH")
+            }
+            SubscriptionAction::ChangePublications(..) if self.statement.fetches_tables().is_some() => {
+                self.session.view().prevent_in_transaction_block("ALTER SUBSCRIPTION with refresh")
+            }
             SubscriptionAction::Drop { .. } if subscription.slot_name.is_some() => {
-                self.session.transaction.prevent_in_transaction_block("DROP SUBSCRIPTION", &self.session.backend)
+                self.session.view().prevent_in_transaction_block("DROP SUBSCRIPTION")
             }
             SubscriptionAction::Skip(_) if !self.session.snapshot().is_superuser() => {
                 Err(denied("must be superuser to skip transaction"))

@@ -28,29 +28,16 @@ use ddl::{
     table::{alter_table, rewrite_reason},
 };
 use executor::plan_cache::CachedQuery;
-use parking_lot::Mutex;
 use planner::plan::{NodeKind, Plan, Scan, ScanColumn};
 
-use super::{command::SchemaStatement, dry_run::DdlDryRun, event_triggers::EventTriggerRunner};
-use crate::session::{Session, transaction::FunctionAndTriggerState};
-
-/// The oid of a table that is rewritten, and the reasons.
-type TableRewrite = (u32, i32);
-
-/// The events `table_rewrite` of one command.
-#[derive(Default)]
-pub(crate) struct TableRewriteEventState {
-    /// The event that has fired last.
-    pub current: TableRewrite,
-    /// The events that are still to fire.
-    pending_events: VecDeque<TableRewrite>,
-    /// The command's dry run. It has no changes once the command has run.
-    ddl_dry_run_result: DdlDryRun,
-    /// Whether the command has started to change rows.
-    has_started_rewrite: bool,
-    /// The catalog that a trigger has used last, and the same catalog with the changes of the dry run.
-    cached_base_and_dry_run_catalogs: Mutex<Option<[Arc<CatalogSnapshot>; 2]>>,
-}
+use super::{command::SchemaStatement, event_triggers::EventTriggerRunner};
+use crate::session::{
+    Session,
+    state::{
+        ddl_commands::{DdlDryRun, TableRewrite, TableRewriteEventState},
+        statement::StatementState,
+    },
+};
 
 /// Returns true if a scan's result may depend on whether its table has the present definition or the definition `new`.
 fn scan_reads_altered_columns(scan: &Scan, new: &TableDescriptor) -> bool {
@@ -100,7 +87,7 @@ fn has_no_new_schema_changes(old: &CatalogChanges, new: &CatalogChanges) -> bool
         && old_protections.eq(new_protections)
 }
 
-impl FunctionAndTriggerState {
+impl StatementState {
     /// Returns the notices that the dry run of the innermost command has already sent.
     pub(crate) fn notices_sent_by_dry_run(&self) -> &[SqlError] {
         self.ddl_commands.last().map_or(&[], |frame| &frame.rewrites.ddl_dry_run_result.notices)
@@ -156,7 +143,7 @@ impl Session {
     /// Fires the next `count` events of the innermost command, as far as it has any.
     fn fire_rewrite_events(&mut self, count: usize) -> SqlResult<()> {
         for _ in 0..count {
-            let rewrites = &mut self.transaction.routines.innermost_event_trigger_state()?.rewrites;
+            let rewrites = &mut self.statement.innermost_event_trigger_state()?.rewrites;
             let Some(next) = rewrites.pending_events.pop_front() else { break };
             rewrites.current = next;
             self.call_event_triggers(DdlEvent::TableRewrite)?;
@@ -167,7 +154,7 @@ impl Session {
     /// Fires the running command's events up to that of the table with this id. Fails with 0A000 if a trigger changes
     /// the schema, because the command works on its own copy of the catalog and would overwrite that change.
     pub(crate) fn fire_rewrite_events_before_scan(&mut self, table: u32) -> SqlResult<()> {
-        let frame = self.transaction.routines.ddl_commands.last().filter(|frame| frame.event.is_none());
+        let frame = self.statement.ddl_commands.last().filter(|frame| frame.event.is_none());
         let position = frame.and_then(|frame| frame.rewrites.pending_events.iter().position(|(oid, _)| *oid == table));
         let Some(position) = position else { return Ok(()) };
 
@@ -186,7 +173,7 @@ impl Session {
 
     /// Fires the events that are left after the command has run.
     pub(crate) fn fire_remaining_rewrite_events(&mut self) -> SqlResult<()> {
-        let rewrites = &mut self.transaction.routines.innermost_event_trigger_state()?.rewrites;
+        let rewrites = &mut self.statement.innermost_event_trigger_state()?.rewrites;
         *rewrites = TableRewriteEventState {
             pending_events: std::mem::take(&mut rewrites.pending_events),
             ..TableRewriteEventState::default()
@@ -208,7 +195,7 @@ impl EventTriggerRunner<'_> {
         for notice in &dry_run.notices {
             self.session.backend.notice(notice.clone());
         }
-        self.session.transaction.routines.innermost_event_trigger_state()?.rewrites = TableRewriteEventState {
+        self.session.statement.innermost_event_trigger_state()?.rewrites = TableRewriteEventState {
             pending_events: queue,
             ddl_dry_run_result: dry_run,
             ..TableRewriteEventState::default()
@@ -217,7 +204,7 @@ impl EventTriggerRunner<'_> {
         // The first event fires before the command copies any row, so its triggers may still write the altered tables.
         // A later trigger's write could miss the copy, and is refused once `has_started_rewrite` is set.
         self.session.fire_rewrite_events(1)?;
-        self.session.transaction.routines.innermost_event_trigger_state()?.rewrites.has_started_rewrite = true;
+        self.session.statement.innermost_event_trigger_state()?.rewrites.has_started_rewrite = true;
         Ok(())
     }
 
@@ -232,7 +219,7 @@ impl EventTriggerRunner<'_> {
 
         let catalog = self.session.snapshot();
         let Some(table) = alter_table::table(&catalog, alter) else { return Ok(None) };
-        let zone = &self.session.settings.format.time_zone;
+        let zone = &self.session.state.settings.format.time_zone;
         let session_snapshot = self.session.view().session_snapshot();
         let rewrites = rewrite_reason::of(&catalog, (table, alter.only), &alter.actions, &session_snapshot, zone);
         if rewrites.is_empty() {
@@ -257,7 +244,7 @@ impl EventTriggerRunner<'_> {
         let dry_run = self.session.dry_run_ddl(statement).await?;
         let catalog = self.session.snapshot();
         let session_snapshot = self.session.view().session_snapshot();
-        let zone = &self.session.settings.format.time_zone;
+        let zone = &self.session.state.settings.format.time_zone;
         let (mut tables, actions) = alter.typed_table_changes([&*catalog, &dry_run.applied_to(&catalog)])?;
         tables.sort_by_key(|table| table.id);
         let rewrites = tables

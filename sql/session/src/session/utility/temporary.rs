@@ -24,18 +24,18 @@ impl Session {
     /// Fails with a fatal 54000 if another object has got the oid of one that only this session knows.
     #[inline]
     pub(crate) fn check_temporary_oids(&self) -> SqlResult<()> {
-        self.name_resolution.temporary_layer.check_oids(|| self.catalog.of(self.backend.database.id))
+        self.state.name_resolution.temporary_layer.check_oids(|| self.catalog.of(self.backend.database.id))
     }
 
     /// Takes out of a committing transaction's schema changes those that only this session needs to know.
     pub(crate) fn take_temporary_changes(&self, txn: &kv::Txn, pending: &mut PendingDdl) -> Option<Box<LayerChanges>> {
-        if !self.name_resolution.has_temporary {
+        if !self.state.name_resolution.has_temporary {
             return None;
         }
 
         // A partitioned table's row count is stored by its oid, so it does not go with its storage. If `txn` refuses
         // the write, its commit fails too.
-        let layer = &self.name_resolution.temporary_layer;
+        let layer = &self.state.name_resolution.temporary_layer;
         for table in pending.changes.dropped.iter().filter(|table| table.family.partitioned_by.is_some()) {
             if layer.has(table.id) {
                 let relation = pending.catalog.relation_id(table.id);
@@ -51,10 +51,10 @@ impl Session {
     pub(crate) fn commit_temporary_changes(&mut self, changes: LayerChanges) {
         let is_used = |id: u64| changes.used_storage_ids.contains(&id);
         self.gateway.settle_temporary_storage(self.backend.pid, is_used, &changes.dropped_storage_ids);
-        self.name_resolution.temporary_layer.commit(changes);
+        self.state.name_resolution.temporary_layer.commit(changes);
 
-        let catalog = self.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
-        self.transaction.cumulative.counters.keep_temporary_objects(&catalog);
+        let catalog = self.state.name_resolution.committed_catalog(self.catalog.of(self.backend.database.id));
+        self.state.transaction.cumulative.counters.keep_temporary_objects(&catalog);
         if !catalog.is_layered() {
             user_types::learn_temporary(None);
         }
@@ -119,7 +119,7 @@ impl Session {
         // Truncate as the superuser, because the tables may belong to different roles that the session has acted as.
         let depth = self.settings_editor().enter_function_frame(&[], Some(POSTGRES_OID))?;
         let changed = self.run_ddl_uncommitted(SchemaStatement::Ddl(&statement, "ON COMMIT DELETE ROWS"), false).await;
-        self.settings.leave_function_frames(depth);
+        self.state.settings.leave_function_frames(depth);
         changed.map(drop)
     }
 
@@ -144,21 +144,21 @@ impl Session {
             if txn.may_have_written(&keys) {
                 return Ok(false);
             }
-            self.transaction.cumulative.counters.discarded_rows(table);
+            self.state.transaction.cumulative.counters.discarded_rows(table);
         }
         Ok(true)
     }
 
     /// Drops all objects in the session's temporary schema. `single` means that this is its own transaction.
     pub(crate) async fn drop_temp_objects(&mut self, single: bool) -> SqlResult<()> {
-        if !self.name_resolution.has_temporary {
+        if !self.state.name_resolution.has_temporary {
             return Ok(());
         }
 
         let schema = self.view().temporary_schema();
         self.drop_temporary_schema(&schema, single).await?;
         // In a longer transaction `has_temporary` stays set, because a rollback would bring the objects back.
-        self.name_resolution.has_temporary = !single;
+        self.state.name_resolution.has_temporary = !single;
         Ok(())
     }
 
@@ -177,7 +177,7 @@ impl Session {
         let notice_count = self.outbox.notice_count();
         let was_read_only = std::mem::take(&mut self.ensure_open_transaction()?.read_only);
         let outcome = Box::pin(self.run_schema_change(SchemaStatement::Drop(&request), single)).await;
-        if let Some(open) = self.transaction.as_open_mut() {
+        if let Some(open) = self.state.transaction.as_open_mut() {
             open.read_only = was_read_only;
         }
         self.outbox.truncate_notices(notice_count);

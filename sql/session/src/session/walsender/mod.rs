@@ -9,10 +9,16 @@
 //! | `slots` | replication slots |
 
 mod command;
-pub(super) mod control_data;
+mod control_data;
 mod decoding;
 mod sender;
-pub mod slots;
+mod slots;
 
-pub use self::command::{CommandOutput, CommandResponse};
-pub use self::sender::{StreamMessage, WalSender};
+pub use self::{
+    command::{CommandOutput, CommandResponse},
+    sender::{StreamMessage, WalSender},
+};
+pub(super) use self::{
+    control_data::{pg_control_checkpoint, pg_control_system},
+    slots::functions::is_slot_function,
+};

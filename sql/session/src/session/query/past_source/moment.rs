@@ -14,7 +14,7 @@ use pg::{SessionSnapshot, tree::Query};
 use syntax::AsOfTime;
 
 use super::types::TypeHistory;
-use crate::session::{Session, transaction::TransactionState};
+use crate::session::{Session, state::transaction::TransactionState};
 
 /// A snapshot of the past with its catalog. It holds back garbage collection while it lives.
 pub(super) struct Moment {
@@ -56,7 +56,7 @@ impl Session {
         let suspended = self.enter_past(time).await?;
         let catalog = self.snapshot();
         let session_snapshot = self.view().session_snapshot();
-        let transaction = std::mem::replace(&mut self.transaction.state, TransactionState::Idle);
+        let transaction = std::mem::replace(&mut self.state.transaction.state, TransactionState::Idle);
         self.leave_past(suspended);
 
         Ok(Moment {
@@ -73,21 +73,21 @@ impl Session {
         let past = moment.transaction.lock().take();
         let past = past.ok_or_else(|| SqlError::unsupported("reading a cursor from a view that it reads"))?;
 
-        let present = std::mem::replace(&mut self.transaction.state, past);
-        let snapshot_catalog = self.transaction.snapshot_catalog.take();
-        let old_snapshots = std::mem::take(&mut self.transaction.old_snapshots);
+        let present = std::mem::replace(&mut self.state.transaction.state, past);
+        let snapshot_catalog = self.state.transaction.snapshot_catalog.take();
+        let old_snapshots = std::mem::take(&mut self.state.transaction.old_snapshots);
         let current_types = pg::catalog::set_current(None);
 
         let outcome = moment.type_scope.call(|| work(self));
-        if let Some(settings) = self.transaction.as_open_mut().and_then(|past| past.settings.take()) {
-            let changes = self.settings.restore(&settings.rolled_back);
+        if let Some(settings) = self.state.transaction.as_open_mut().and_then(|past| past.settings.take()) {
+            let changes = self.state.settings.restore(&settings.rolled_back);
             self.outbox.add_parameter_changes(changes);
         }
 
         pg::catalog::set_current(current_types);
-        self.transaction.old_snapshots = old_snapshots;
-        self.transaction.snapshot_catalog = snapshot_catalog;
-        *moment.transaction.lock() = Some(std::mem::replace(&mut self.transaction.state, present));
+        self.state.transaction.old_snapshots = old_snapshots;
+        self.state.transaction.snapshot_catalog = snapshot_catalog;
+        *moment.transaction.lock() = Some(std::mem::replace(&mut self.state.transaction.state, present));
         outcome
     }
 }

@@ -25,8 +25,11 @@ use crate::{
     plan::{PlanKind, QueryStatement, StatementPlan, declared_parameters},
     session::{
         Session,
-        protocol::portal::{Portal, PreparedStatement, RunningStatement},
-        query::QueryOptions,
+        query::running::QueryOptions,
+        state::{
+            portal::{Portal, RunningStatement},
+            prepared_statement::PreparedStatement,
+        },
     },
 };
 
@@ -104,7 +107,7 @@ impl Session {
             let columns = columns.into_iter().map(|column| types.stored_column(column));
             let columns = columns.collect::<SqlResult<Vec<_>>>()?;
 
-            let mut rows = RowStore::new(&self.transaction.cumulative.spill);
+            let mut rows = RowStore::new(&self.state.transaction.spill);
             if has_rows {
                 let parameters = QueryStatement::values_of(params, &plan.param_types)?;
                 self.store_rows(&query, parameters, &columns, &types, &mut rows)?;

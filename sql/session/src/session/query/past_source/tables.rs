@@ -32,8 +32,9 @@ use super::{moment::Moment, types::is_same_type};
 use crate::session::{
     Session,
     audit::AuditAs,
-    protocol::{output::RowBuffer, portal::PreparedStatement},
-    query::{QueryOptions, RunningQuery},
+    protocol::output::RowBuffer,
+    query::running::{QueryOptions, RunningQuery},
+    state::prepared_statement::PreparedStatement,
     transaction::as_of::explain_missing_table,
 };
 
@@ -138,7 +139,7 @@ impl Session {
         let mut tables = Vec::new();
         for clause in parsed.past_clauses() {
             let time = AsOfTime::of(clause, &parsed)?;
-            let meaning = time.parse(&self.settings.format)?;
+            let meaning = time.parse(&self.state.settings.format)?;
             let moment = match moments.iter().find(|(known, _)| *known == meaning) {
                 Some((_, moment)) => Arc::clone(moment),
                 None => Arc::new(self.open_moment(&time).await?),
@@ -213,7 +214,7 @@ impl Session {
         })?;
         let relation = found.ok_or_else(|| SqlError::internal("a table of the past was not analysed"))?;
         // The past takes no locks, but this refuses temporary tables.
-        self.transaction.try_fast_path_lock(&query.locks, &moment.catalog, &self.catalog)?;
+        self.state.transaction.try_fast_path_lock(&query.locks, &moment.catalog, &self.catalog)?;
         let rows = if is_planned { self.plan_query(&query, &[])?.root.estimate.rows } else { 0.0 };
 
         let mut columns = Vec::from_iter(relation.columns.iter().map(|column| moment.types.table_column(column)));

@@ -16,10 +16,9 @@ use catalog::{
     snapshot::extension_files::{ControlFile, Package, Script},
 };
 use ddl::object::script_extension::Change;
-use futures::future::BoxFuture;
 use gateway::thread;
 use pg::{
-    DependencyKind, ParsedStatement,
+    DependencyKind,
     ast::Node,
     catalog::{Catalog, PG_EXTENSION, PG_PROC},
     extensions::{CreateExtension, Statement, available},
@@ -29,81 +28,58 @@ use syntax::Command;
 use system::object_address::identify;
 
 use self::error_place::ScriptText;
-use super::{ClassifiedStatement, UtilityStatement, command::SchemaStatement};
-use crate::session::{Session, protocol::portal::RunningStatement, query::QueryOptions};
+use super::{command::SchemaStatement, statement::ClassifiedStatement};
+use crate::session::{Session, query::QueryOptions, state::portal::RunningStatement};
 
 pub(super) const CREATE_TAG: &str = "CREATE EXTENSION";
 const ALTER_TAG: &str = "ALTER EXTENSION";
 
-/// A statement that creates, updates or moves an extension that is not built in.
-#[derive(Debug)]
-pub(super) struct ExtensionScripts {
-    statement: Statement,
-    sql: String,
-}
+/// Creates, updates or moves an extension that is not built in.
+pub(super) async fn run(
+    session: &mut Session,
+    statement: &Statement,
+    sql: &str,
+    single: bool,
+) -> SqlResult<RunningStatement> {
+    thread::enter().await?;
+    session.ensure_open_transaction()?;
+    session.catalog.held().await?;
+    let catalog = session.snapshot();
 
-impl ExtensionScripts {
-    /// Returns `None` for any other statement.
-    pub(super) fn of(parsed: &ParsedStatement, sql: &str) -> Option<Self> {
-        let statement = Statement::of(parsed).ok()??;
-        let (Statement::Create(CreateExtension { name, .. })
-        | Statement::Update { name, .. }
-        | Statement::SetSchema { name, .. }) = &statement
-        else {
-            return None;
-        };
-        if available::is_builtin(name) { None } else { Some(Self { statement, sql: sql.to_owned() }) }
-    }
-}
-
-impl UtilityStatement for ExtensionScripts {
-    fn has_steps(&self) -> bool {
-        true
-    }
-
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            thread::enter().await?;
-            session.ensure_open_transaction()?;
-            session.catalog.held().await?;
-            let catalog = session.snapshot();
-
-            let tag = if matches!(self.statement, Statement::Create(_)) { CREATE_TAG } else { ALTER_TAG };
-            session.transaction().admit_write(tag, false)?;
-            match &self.statement {
-                Statement::Create(create)
-                    if catalog.extension(&create.name).is_none()
-                        && let Some(package) = catalog.extension_package(&create.name)? =>
-                {
-                    catalog.check_not_in_script(tag)?;
-                    session.create_from_scripts(&catalog, &package, create).await?;
-                }
-                Statement::Update { name, version }
-                    if catalog.extension(name).is_some()
-                        && let Some(package) = catalog.extension_package(name)? =>
-                {
-                    catalog.check_not_in_script(tag)?;
-                    session.update_by_scripts(&catalog, &package, version.as_deref()).await?;
-                }
-                Statement::SetSchema { name, schema } => {
-                    session.run_schema_change(SchemaStatement::Define(&self.sql, tag), false).await?;
-                    if catalog.extension(name).is_some_and(|extension| extension.schema != *schema) {
-                        session.move_members(name, schema).await?;
-                    }
-                }
-                // The errors and notices are those of built-in extensions.
-                _ => return session.run_schema_change(SchemaStatement::Define(&self.sql, tag), single).await,
+    let tag = if matches!(statement, Statement::Create(_)) { CREATE_TAG } else { ALTER_TAG };
+    session.transaction().admit_write(tag, false)?;
+    match statement {
+        Statement::Create(create)
+            if catalog.extension(&create.name).is_none()
+                && let Some(package) = catalog.extension_package(&create.name)? =>
+        {
+            catalog.check_not_in_script(tag)?;
+            session.create_from_scripts(&catalog, &package, create).await?;
+        }
+        Statement::Update { name, version }
+            if catalog.extension(name).is_some()
+                && let Some(package) = catalog.extension_package(name)? =>
+        {
+            catalog.check_not_in_script(tag)?;
+            session.update_by_scripts(&catalog, &package, version.as_deref()).await?;
+        }
+        Statement::SetSchema { name, schema } => {
+            session.run_schema_change(SchemaStatement::Define(sql, tag), false).await?;
+            if catalog.extension(name).is_some_and(|extension| extension.schema != *schema) {
+                session.move_members(name, schema).await?;
             }
-
-            if single {
-                session.commit().await?;
-            }
-            Ok(RunningStatement::new_completed(tag))
-        })
+        }
+        // The errors and notices are those of built-in extensions.
+        _ => return session.run_schema_change(SchemaStatement::Define(sql, tag), single).await,
     }
+
+    if single {
+        session.commit().await?;
+    }
+    Ok(RunningStatement::new_completed(tag))
 }
 
-fn invalid(message: String) -> SqlError {
+pub(crate) fn invalid(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
@@ -308,7 +284,7 @@ impl Session {
         let (sql, path) = expand(&self.snapshot(), name, control, script.text)?;
 
         let is_local = true;
-        let level = if self.settings.show("client_min_messages")? == "error" { "error" } else { "warning" };
+        let level = if self.state.settings.show("client_min_messages")? == "error" { "error" } else { "warning" };
         let script_settings = [
             ("search_path", &*path),
             ("check_function_bodies", "off"),
@@ -318,17 +294,17 @@ impl Session {
         ];
         let mut replaced = Vec::new();
         for (name, value) in script_settings {
-            let old = self.settings.show(name)?.to_owned();
+            let old = self.state.settings.show(name)?.to_owned();
             self.settings_editor().apply_setting(name, Some(value), is_local)?;
             replaced.push((name, old, self.setting_after_commit(name)));
         }
 
-        let depth = self.settings.frame_depth();
+        let depth = self.state.settings.frame_depth();
         if role.is_some() {
             self.settings_editor().enter_function_frame(&[], role)?;
         }
         let result = self.run_script_statements(ScriptText { file: &script.file_name(name), sql: &sql }).await;
-        self.settings.leave_function_frames(depth);
+        self.state.settings.leave_function_frames(depth);
         result?;
 
         // As in PostgreSQL, the value of a plain SET stays, and that of SET LOCAL does not.
@@ -370,7 +346,7 @@ impl Session {
 
     /// Returns the value that a built-in setting will have after COMMIT; `None` if the transaction has changed no setting.
     fn setting_after_commit(&mut self, name: &str) -> Option<String> {
-        self.transaction.as_open_mut()?.settings.as_ref()?.committed.builtin_value(name).map(str::to_owned)
+        self.state.transaction.as_open_mut()?.settings.as_ref()?.committed.builtin_value(name).map(str::to_owned)
     }
 
     /// Runs a query, a write, CALL or DO in the executor, and discards the rows. Needs the session's thread.

@@ -4,13 +4,14 @@ mod grammar;
 
 use std::sync::Arc;
 
-use ::replication::{Lsn, OutputOptions};
 use catalog::{
+    configuration::audit::AuditClass,
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings, PgType},
 };
 use futures::{FutureExt, future::BoxFuture};
 use gateway::thread;
+use replication::{Lsn, OutputOptions};
 use table::write::Isolation;
 
 use self::grammar::{CreateSlotArgs, ReplicationCommand, SnapshotAction};
@@ -20,13 +21,12 @@ use super::{
     sender::WalSender,
     slots,
 };
-use crate::session::transaction::FirstSnapshot;
 use crate::{
     field::Field,
     session::{
         RowBatch, RowShape, Session, SessionView, TransactionAccess,
-        settings::audit_settings::AuditClass,
-        transaction::{OpenTransaction, snapshots},
+        state::transaction::{FirstSnapshot, OpenTransaction},
+        transaction::snapshots,
     },
 };
 
@@ -59,11 +59,11 @@ impl Session {
             self.begin_statement(text)?;
             // As in PostgreSQL, `statement_timeout` applies only to SQL.
             self.set_statement_deadline(None);
-            self.transaction.message_us = None;
+            self.state.transaction.message_us = None;
             self.log().log_replication_command(text);
 
             let command = command?;
-            self.transaction.check_not_failed()?;
+            self.state.transaction.check_not_failed()?;
             if self.is_audited() {
                 let (class, tag, slot) = audited_fields(&command);
                 self.audit_replication_command(text, class, tag, slot)?;

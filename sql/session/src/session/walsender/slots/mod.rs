@@ -1,6 +1,6 @@
 //! What a session does with replication slots: create, drop and acquire them. [`replication::slots`] stores them.
 
-mod functions;
+pub(super) mod functions;
 mod guard;
 
 use std::{sync::Arc, time::Duration};
@@ -30,7 +30,6 @@ use replication::{
 use crate::session::TransactionAccess;
 
 pub(crate) use self::guard::{SenderProgress, SlotGuard};
-pub(crate) use functions::is_slot_function;
 
 /// How long to wait for a session to free a slot. A client may reconnect before its old session has ended.
 const SLOT_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);

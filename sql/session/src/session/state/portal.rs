@@ -1,87 +1,34 @@
-//! Prepared statements and portals.
+//! A portal: a prepared statement with its parameters, and how far it has run.
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, LazyLock, OnceLock},
+    sync::{Arc, LazyLock},
 };
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    types::{Datum, Format, PgType},
+    types::{Datum, Format},
 };
+use copy_format::RowWriter;
+use executor::plan_cache::CachedPlan;
+use interchange::{Encoder, FileWriter};
+use kv::critical_path::PathMark;
 use memory::KeptMemory;
-use syntax::Command;
 
-use super::{
-    statement_memory::StatementMemory,
-    step::{RowBatch, RowShape, Step},
-};
+use super::prepared_statement::PreparedStatement;
 use crate::{
     field::Field,
-    keyplan::{by_index::IndexRead, run::RangeScan},
-    plan::{Analysis, StatementPlan},
+    keyplan::{
+        KeyPlan,
+        by_index::IndexRead,
+        run::{RangeScan, Rows},
+    },
+    plan::StatementPlan,
     session::{
-        copy::CopyOut,
-        host::tables::StatementOrCursorMetadata,
-        query::{counted_run::StatementStatsRecorder, query_portal::ExecutorRowSource},
-        utility::UtilityStatement,
+        protocol::step::{CopyFormat, RowBatch, RowShape, Step},
+        query::running::ExecutorRowSource,
     },
 };
-
-#[derive(Clone, Debug)]
-pub(crate) struct PreparedStatement {
-    pub sql: String,
-    pub command: Command,
-    /// The parameter types, as declared by the client or inferred at the first planning.
-    pub declared: Vec<PgType>,
-    pub plan: Arc<StatementPlan>,
-    /// The context in which the statement's names were resolved. `None` if it was not analysed, or after DISCARD PLANS.
-    pub analysis: Option<Arc<Analysis>>,
-    /// Whether parsing was skipped, because a cached plan matched the text apart from its literals. `command` is then
-    /// only a placeholder.
-    pub unparsed: bool,
-    /// Whether the statement comes from the simple protocol. If so, replanning may change its result columns, because
-    /// the client has not received a RowDescription in advance.
-    pub simple: bool,
-    /// The data shown in `pg_prepared_statements` or `pg_cursors`; `None` for an unnamed statement.
-    pub named: Option<StatementOrCursorMetadata>,
-    /// The number of characters before `sql` in the message with its PREPARE. As in PostgreSQL, the position of an
-    /// error in a later analysis counts from the start of that message.
-    pub sql_offset: u32,
-    /// The number of characters before the statement in the Query message that runs it.
-    pub message_offset: u32,
-    /// The statement to run for [`crate::plan::PlanKind::Utility`].
-    pub utility: Option<Arc<dyn UtilityStatement>>,
-    /// The result of [`PreparedStatement::query_id`], once somebody has needed it.
-    pub query_id: OnceLock<i64>,
-    pub memory: StatementMemory,
-}
-
-impl PreparedStatement {
-    /// Creates an unnamed prepared statement from an existing plan, without parsing its text.
-    pub(crate) fn new(sql: String, plan: Arc<StatementPlan>) -> Self {
-        PreparedStatement {
-            memory: StatementMemory::of_text(&sql),
-            sql,
-            command: Command::Empty,
-            declared: Vec::new(),
-            plan,
-            analysis: None,
-            unparsed: false,
-            simple: false,
-            named: None,
-            sql_offset: 0,
-            message_offset: 0,
-            utility: None,
-            query_id: OnceLock::new(),
-        }
-    }
-
-    /// Returns the id under which the statement is counted, and under which its advice is stashed.
-    pub(crate) fn query_id(&self) -> i64 {
-        *self.query_id.get_or_init(|| syntax::normalise::query_id(&self.sql))
-    }
-}
 
 /// The options of DECLARE or OPEN.
 #[derive(Clone, Copy, Debug)]
@@ -358,17 +305,59 @@ impl RunningStatement {
     }
 }
 
-/// Returns error 26000 for an unknown prepared statement.
-pub(crate) fn no_statement_error(name: &str) -> SqlError {
-    let message = if name.is_empty() {
-        "unnamed prepared statement does not exist".to_owned()
-    } else {
-        format!("prepared statement \"{name}\" does not exist")
-    };
-    SqlError::new(SqlState::INVALID_SQL_STATEMENT_NAME, message)
-}
-
 /// Returns error 34000 for an unknown portal.
 pub(crate) fn no_portal_error(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
+}
+
+/// Creates a statement that has run to its end, with all its result `rows` ready for the client.
+pub(crate) fn completed_statement_with_rows(shape: Arc<RowShape>, rows: Rows, tag: CommandTag) -> RunningStatement {
+    let mut running = RunningStatement::new(Arc::clone(&shape), tag);
+    let count = match (shape.types.len(), &running.tag) {
+        // A SELECT without columns still returns its rows.
+        (0, CommandTag::Select) => rows.count,
+        (0, _) => 0,
+        (width, _) => rows.datums.len() / width,
+    };
+    if count > 0 {
+        running.ready_batches = VecDeque::from([RowBatch::from_datums(shape, count, rows.datums)]);
+    }
+    running
+}
+
+/// A run of a statement that is being measured.
+pub(crate) struct StatementStatsRecorder {
+    pub measured_statement: Arc<PreparedStatement>,
+    pub statement_start_time: kv::Instant,
+    /// The mark from which the run's round trips are counted.
+    pub round_trip_baseline: PathMark,
+    pub executed_plan: Option<ExecutedPlan>,
+}
+
+pub(crate) enum ExecutedPlan {
+    Key(Arc<KeyPlan>),
+    Executor(Arc<CachedPlan>),
+}
+
+/// The state of a running COPY … TO STDOUT.
+pub struct CopyOut {
+    pub query_portal: Portal,
+    pub writer: CopyOutWriter,
+    pub format: CopyFormat,
+    pub stage: CopyOutStage,
+    pub row_count: u64,
+}
+
+pub(crate) enum CopyOutWriter {
+    Rows(Box<RowWriter>),
+    /// The file's writer is `None` after its end.
+    Parquet(Box<Encoder>, Option<Box<FileWriter>>),
+}
+
+/// The protocol response that a COPY TO sends next.
+pub(crate) enum CopyOutStage {
+    Response,
+    Rows,
+    End,
+    Tag,
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use catalog::{error::SqlResult, types::Datum};
 use memory::{Allocated, GUARANTEED_SESSION_BYTES, KeptMemory};
 
-use super::portal::{Portal, PreparedStatement};
+use super::{portal::Portal, prepared_statement::PreparedStatement};
 use crate::session::settings::Settings;
 
 /// An entry in the session's list of statements or portals, without its name and its struct.
@@ -65,13 +65,13 @@ pub(crate) fn parse_tree_bytes(sql: &str) -> usize {
 }
 
 impl PreparedStatement {
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let shown_bytes = self.named.as_ref().map_or(0, |named| named.statement.len());
         size_of::<Self>() + self.memory.source_bytes + self.memory.plan_bytes + shown_bytes
     }
 
     /// Counts the statement for its session, which stores it under `name`. Fails with 53200.
-    pub(super) fn keep(&mut self, name: &str) -> SqlResult<()> {
+    pub(crate) fn keep(&mut self, name: &str) -> SqlResult<()> {
         let bytes = ENTRY_BYTES + name.len() + self.bytes();
         let kept = if name.is_empty() && bytes <= GUARANTEED_SESSION_BYTES {
             // There is only one, and many drivers can run nothing without it.
@@ -88,7 +88,7 @@ impl PreparedStatement {
 
 impl Portal {
     /// Counts the portal for its session, which stores it under `name`. Fails with 53200.
-    pub(super) fn keep(&mut self, name: &str) -> SqlResult<()> {
+    pub(crate) fn keep(&mut self, name: &str) -> SqlResult<()> {
         let parameter_bytes: usize = self.params.iter().map(|datum| size_of::<Datum>() + datum.heap_bytes()).sum();
         if name.is_empty() && parameter_bytes <= GUARANTEED_SESSION_BYTES {
             return Ok(());
