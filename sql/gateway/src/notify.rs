@@ -165,6 +165,13 @@ impl Channels {
         backend.own_channel(stored).map(str::to_owned)
     }
 
+    /// Returns the channels on which a session listens.
+    pub fn of(&self, backend: &Backend) -> Vec<String> {
+        let state = self.state.lock();
+        let stored = state.listeners.get(&backend.pid).into_iter().flat_map(|listener| &listener.channels);
+        stored.filter_map(|channel| backend.own_channel(channel)).map(str::to_owned).collect()
+    }
+
     /// Unsubscribes a session from a channel, or from all channels for `None`.
     pub fn unlisten(&self, pid: u32, channel: Option<&str>) {
         let mut state = self.state.lock();

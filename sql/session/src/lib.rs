@@ -31,7 +31,7 @@ mod session;
 pub use field::Field;
 pub use session::{
     ApplyRole, CommandOutput, CommandResponse, ConnectionSettings, CopyFormat, FunctionCall, HostScope, LocalSession,
-    OwnerScope, RemoteRowsStatement, RowBatch, RowShape, Session, SessionHost, SessionLog, SessionView, SettingsEditor,
-    SqlNode, StatementDescription, Step, StreamMessage, TransactionAccess, TransactionStatus, WalSender,
-    asks_for_replication,
+    MigratableSession, MigrationObstacle, OwnerScope, RemoteRowsStatement, RowBatch, RowShape, Session, SessionHost,
+    SessionLog, SessionView, SettingsEditor, SqlNode, StatementDescription, Step, StreamMessage, TransactionAccess,
+    TransactionStatus, WalSender, asks_for_replication,
 };

@@ -55,6 +55,11 @@ impl Backend {
         self.activity.lock().slots.temporary.contains(name)
     }
 
+    /// Returns whether the session has any temporary slot.
+    pub fn has_temporary_slots(&self) -> bool {
+        !self.activity.lock().slots.temporary.is_empty()
+    }
+
     /// Gives up the session's temporary slots, which then count as dropped. Returns whether there were any.
     pub fn end_temporary_slots(&self) -> bool {
         !std::mem::take(&mut self.activity.lock().slots.temporary).is_empty()

@@ -185,9 +185,9 @@ pub struct LockOwner {
 #[derive(Clone, Default)]
 pub struct CurrentValues {
     /// The `currval` of each sequence, by its id.
-    values: SharedMap<u32, i64>,
+    pub values: SharedMap<u32, i64>,
     /// The id of the sequence of the last `nextval`.
-    last_sequence_id: Option<u32>,
+    pub last_sequence_id: Option<u32>,
 }
 
 #[derive(Default)]

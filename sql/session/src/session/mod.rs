@@ -58,6 +58,7 @@ mod cursor;
 mod functions;
 mod host;
 mod lifecycle;
+mod migration;
 mod node;
 mod owner_scope;
 mod parts;
@@ -72,6 +73,7 @@ mod walsender;
 
 pub use self::{
     host::{HostScope, SessionHost},
+    migration::{MigratableSession, MigrationObstacle},
     node::{SqlNode, local::LocalSession},
     owner_scope::OwnerScope,
     parts::{Session, SessionLog, SessionView, SettingsEditor, TransactionAccess},

@@ -14,7 +14,7 @@ use catalog::{
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{backend::Backend, thread::SessionThread};
 
-use crate::session::{Session, StatementDescription, Step};
+use crate::session::{MigratableSession, Session, StatementDescription, Step};
 
 /// A [`Session`] bundled with its [`SessionThread`], so that callers need not manage the thread themselves.
 ///
@@ -129,6 +129,11 @@ impl LocalSession {
     /// Handles a CopyDone message; see [`Session::copy_done`].
     pub async fn copy_done(&mut self) -> SqlResult<()> {
         self.call_session_method(|session| session.copy_done()).await
+    }
+
+    /// Takes over the state of another session; see [`Session::restore`].
+    pub async fn restore(&mut self, saved: MigratableSession) -> SqlResult<()> {
+        self.call_session_method(move |session| async move { session.restore(&saved).await }.boxed()).await
     }
 
     /// Ends the session; see [`Session::close`].

@@ -237,11 +237,9 @@ impl Settings {
             "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
             SEARCH_PATH_SETTING => self.search_path = oids::split_list(value).into(),
             ROLE_SETTING | SESSION_AUTHORIZATION_SETTING => self.update_current_and_session_user(),
-            REPLICATION_ROLE_SETTING => self.parsed.query_rewrite.is_replica_role = value == "replica",
-            "restrict_nonsystem_relation_kind" => {
-                self.parsed.query_rewrite.restricts_views = value.to_lowercase().contains("view")
-            }
-            "row_security" => self.parsed.query_rewrite.row_security = value == "on",
+            REPLICATION_ROLE_SETTING => self.parsed.is_replica_role = value == "replica",
+            "restrict_nonsystem_relation_kind" => self.parsed.restricts_views = value.to_lowercase().contains("view"),
+            "row_security" => self.parsed.row_security = value == "on",
             "client_encoding" => {
                 self.parsed.client_encoding = pg::Encoding::named(value).ok().flatten().unwrap_or_default()
             }

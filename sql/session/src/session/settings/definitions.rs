@@ -83,17 +83,17 @@ const fn define_setting(
 }
 
 /// Defines a setting of the cluster, which no session can change.
-pub(crate) const fn define_cluster_setting(setting: Setting) -> SettingDefinition {
+const fn define_cluster_setting(setting: Setting) -> SettingDefinition {
     define_setting(setting.name(), setting.default_text(), SettingKind::Fixed, false)
 }
 
 /// Defines a setting of `pg_cron`, which no session can change.
-pub(crate) const fn define_cron_setting(setting: CronSetting) -> SettingDefinition {
+const fn define_cron_setting(setting: CronSetting) -> SettingDefinition {
     define_setting(setting.name(), setting.default_text(), SettingKind::Fixed, false)
 }
 
 /// Defines a size in kB, for which -1 means no limit.
-pub(crate) const fn define_size_limit(name: &'static str) -> SettingDefinition {
+const fn define_size_limit(name: &'static str) -> SettingDefinition {
     define_setting(name, "-1", SettingKind::Kilobytes, false)
 }
 

@@ -117,9 +117,9 @@ impl Settings {
         SessionRoles {
             user,
             session_user,
-            row_security: self.parsed.query_rewrite.row_security,
-            replica: self.parsed.query_rewrite.is_replica_role,
-            restricts_views: self.parsed.query_rewrite.restricts_views,
+            row_security: self.parsed.row_security,
+            replica: self.parsed.is_replica_role,
+            restricts_views: self.parsed.restricts_views,
             past_reader: None,
         }
     }

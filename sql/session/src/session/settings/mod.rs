@@ -17,6 +17,7 @@ pub(super) mod identity;
 mod ignored_settings;
 pub(super) mod log_settings;
 mod memory;
+pub(super) mod migration;
 mod quota_settings;
 mod schema_listing;
 mod session_relay;

@@ -98,12 +98,6 @@ pub(crate) struct ParsedSettings {
     pub log: LogSettings,
     pub track_counts: bool,
     pub track_functions: TrackFunctions,
-    pub(super) query_rewrite: QueryRewriteSettings,
-}
-
-/// The settings that decide which policies, rules and views apply to a statement.
-#[derive(Clone, Copy, Debug)]
-struct QueryRewriteSettings {
     pub(super) row_security: bool,
     pub(super) is_replica_role: bool,
     pub(super) restricts_views: bool,
@@ -225,7 +219,9 @@ impl Default for Settings {
             log: LogSettings::parse(default),
             track_counts: true,
             track_functions: TrackFunctions::None,
-            query_rewrite: QueryRewriteSettings { row_security: true, is_replica_role: false, restricts_views: false },
+            row_security: true,
+            is_replica_role: false,
+            restricts_views: false,
         };
 
         Settings {

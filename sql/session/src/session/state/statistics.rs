@@ -26,7 +26,7 @@ pub(crate) struct DatabaseStatistics {
 
 /// The cumulative statistics of the cluster, as far as a session has fetched them.
 #[derive(Default)]
-struct StatisticsSnapshot {
+pub(crate) struct StatisticsSnapshot {
     pub databases: Option<Arc<DatabaseStatistics>>,
     pub all_objects: Option<Arc<ObjectStatistics>>,
     /// The statistics of single objects by their oids. Those of a table include its indexes.

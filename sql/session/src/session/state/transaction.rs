@@ -322,6 +322,11 @@ impl Transaction {
         }
     }
 
+    /// Returns whether a commit that has ended with 08007 still needs the session's locks, or has yet to be published.
+    pub(crate) fn has_commit_in_doubt(&self) -> bool {
+        self.commits_in_doubt.iter().chain(&self.schema_change_in_doubt).any(|commit| commit.peek().is_none())
+    }
+
     /// Returns whether the session is in an explicit transaction block.
     pub(crate) fn in_block(&self) -> bool {
         match &self.state {
