@@ -39,6 +39,7 @@ pub mod past;
 pub mod placement;
 pub mod prepared;
 pub mod resources;
+pub mod secrets;
 mod seen_catalogs;
 pub mod sequence;
 mod sessions;

@@ -96,7 +96,7 @@ impl Statements {
     pub fn record(&self, key: StatementKey, sql: &str, search_path: &str, run: Run) {
         let new_status = || {
             let text = normalise::with_parameters(sql.trim());
-            let query = crate::login::without_secrets(&text[..text.floor_char_boundary(MAX_TEXT_BYTES)]).to_string();
+            let query = crate::secrets::without_secrets(&text[..text.floor_char_boundary(MAX_TEXT_BYTES)]).to_string();
             let search_path = search_path[..search_path.floor_char_boundary(MAX_TEXT_BYTES)].to_owned();
             StatementStatus { query, search_path, ..key.empty_status() }
         };

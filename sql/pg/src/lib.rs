@@ -98,7 +98,6 @@ pub use parse::{
     memory::{check_room_to_parse, install_room_check, parse_tree_bytes, parse_within_memory},
     parsed,
     parsed::{Kind, ParsedStatement, TableName, first_parameter, parse, quoted},
-    passwords::without_passwords,
     settings,
     subject::Subject,
 };

@@ -95,7 +95,7 @@ impl Backend {
         activity.full_query.push_str(query);
 
         activity.query.clear();
-        let redacted = crate::login::without_secrets(&query[..query.floor_char_boundary(MAX_QUERY_BYTES)]);
+        let redacted = crate::secrets::without_secrets(&query[..query.floor_char_boundary(MAX_QUERY_BYTES)]);
         activity.query.extend_from_slice(redacted.as_bytes());
 
         activity.query_started_us = now_us;

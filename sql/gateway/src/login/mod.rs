@@ -34,7 +34,7 @@ use catalog::{
 };
 
 use self::{
-    provider::{Provider, find_secret_option},
+    provider::Provider,
     rules::{ClientCert, Method, Rule},
     user_maps::AllowedIdentities,
 };
@@ -98,36 +98,6 @@ pub struct ExternalCredential {
     /// The identities that may use the role. There are none if the role does not exist: a directory accepts many
     /// spellings of a name, and each would otherwise allow password guesses under a throttle of its own.
     pub identities: AllowedIdentities,
-}
-
-/// Returns `text` cut off before the first secret, so that it is safe to show to others. That is a password which
-/// [`pg::without_passwords`] finds, or an option of a login rule that [`find_secret_option`] finds.
-pub fn without_secrets(text: &str) -> &str {
-    let text = pg::without_passwords(text);
-    find_secret_option(text).filter(|_| may_alter_system(text)).map_or(text, |name| &text[..name.start])
-}
-
-/// Returns whether `text` has ALTER SYSTEM: as a statement, in a string that may run as code, or perhaps in a rest that
-/// is no token, such as a string that was cut short.
-fn may_alter_system(text: &str) -> bool {
-    let mut lexer = pg::Lexer::new(text);
-    let mut last_kind = 0;
-    while let Ok(token) = lexer.next_token() {
-        match token.kind {
-            0 => return false,
-            pg::token::SYSTEM_P if last_kind == pg::token::ALTER => return true,
-            pg::token::SCONST | pg::token::USCONST if mentions_alter_system(&text[token.start..token.end]) => {
-                return true;
-            }
-            kind => last_kind = kind,
-        }
-    }
-    true
-}
-
-fn mentions_alter_system(code: &str) -> bool {
-    let code = code.to_ascii_lowercase();
-    code.match_indices("alter").any(|(at, verb)| code[at + verb.len()..].trim_start().starts_with("system"))
 }
 
 /// Returns the login rules in force on a node: the configured ones, or else the default.
@@ -219,19 +189,6 @@ mod tests {
         let wrong = ["", "md5c8f4b0fd8a5a8d5f2d1a7c6e5b4a3f2e", &PENCIL[..60], &PENCIL.replace("4096", "0")];
         for text in wrong {
             assert!(text.parse::<Verifier>().is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_statement_is_cut_before_the_bind_password() {
-        let shown = "ALTER SYSTEM SET hba = 'host all all all ldap ";
-        assert_eq!(without_secrets(&format!("{shown}ldapbindpasswd=pencil ldapserver=a'")), shown);
-        assert!(without_secrets("/* ldapbindpasswd */ DROP TABLE t").ends_with("DROP TABLE t"));
-        assert_eq!(without_secrets("ALTER ROLE a PASSWORD 'pencil'"), "ALTER ROLE a PASSWORD");
-        assert_eq!(without_secrets(&format!("{shown}ldapurl=ldap://ann:pencil@a/o=b'")), shown);
-
-        for code in ["SELECT format('Alter System SET hba = %L', 'ldapbindpasswd=pencil')", "DO $$ldapbindpasswd=pen"] {
-            assert!(!without_secrets(code).contains("pen"), "{code}");
         }
     }
 

@@ -12,7 +12,6 @@ pub mod maintenance;
 pub(crate) mod memory;
 pub mod nesting;
 pub mod parsed;
-pub(crate) mod passwords;
 pub mod past_clause;
 pub mod settings;
 pub(crate) mod subject;

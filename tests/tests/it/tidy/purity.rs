@@ -84,6 +84,7 @@ const PURE: &[&str] = &[
     "sql/replication/src/relation.rs",
     "sql/replication/src/values.rs",
     "sql/gateway/src/login/",
+    "sql/gateway/src/secrets.rs",
     "sql/session/src/session/walsender/command/grammar.rs",
     "sql/session/src/session/walsender/sender/protocol.rs",
     "sql/gateway/src/thread/run_queue.rs",

@@ -4,12 +4,15 @@ use catalog::{
     configuration::audit::AuditClass,
     error::{SqlError, SqlResult, SqlState},
 };
-use gateway::{audit_log::AUDIT_LOG, backend::Backend};
+use gateway::{
+    audit_log::AUDIT_LOG,
+    backend::Backend,
+    secrets::{REDACTED, RedactedText, redact},
+};
 
 use super::{
     entry::Entry,
     past,
-    redaction::{REDACTED, RedactedText, redact},
     relations::RelationAccess,
     trail::{AuditTrail, hash_of},
 };

@@ -23,7 +23,6 @@ mod foreign_keys;
 mod lines;
 mod past;
 mod queries;
-mod redaction;
 mod relations;
 mod trail;
 mod utility;

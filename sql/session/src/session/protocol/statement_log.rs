@@ -62,7 +62,7 @@ impl SessionLog<'_> {
     pub(crate) fn log_statement(&self, portal: &Portal) {
         let setting = self.settings.parsed.log.statement;
         if setting != LogClass::None && self.prepared_statements.log_class(&portal.prepared) <= setting {
-            let statement = gateway::login::without_secrets(&portal.prepared.sql).trim();
+            let statement = gateway::secrets::without_secrets(&portal.prepared.sql).trim();
             let parameters = format_parameters_for_log(self.settings, portal);
             let prepare = self.prepared_statements.executed_by(&portal.prepared).map(|executed| executed.sql.as_str());
             sql_log!(self, statement, parameters, prepare, "statement");
@@ -85,7 +85,7 @@ impl SessionLog<'_> {
         }
 
         let query = self.backend.current_query();
-        let statements = split(&query).into_iter().map(|statement| gateway::login::without_secrets(statement).trim());
+        let statements = split(&query).into_iter().map(|statement| gateway::secrets::without_secrets(statement).trim());
         let statement = Vec::from_iter(statements).join("; ");
         let parameters = portal.and_then(|name| format_parameters_for_log(self.settings, self.portals.get(name)?));
         match error {

@@ -1,4 +1,5 @@
-//! Replaces the secrets in a statement's text by `<REDACTED>`, and keeps everything else. Pure logic, without I/O.
+//! Finds the secrets in a statement's text. The audit log replaces each by `<REDACTED>` and keeps everything else. The
+//! server's log and the views of statements cut the text off before the first one. Pure logic, without I/O.
 //!
 //! | secret | example |
 //! | --- | --- |
@@ -14,11 +15,12 @@
 
 use std::{borrow::Cow, collections::BTreeSet, ops::Range};
 
-use gateway::login::provider::find_secret_option;
 use pg::{Lexer, Token, TokenValue, token};
 
+use crate::login::provider::find_secret_option;
+
 /// The replacement of a secret, as in pgaudit.
-pub(super) const REDACTED: &str = "<REDACTED>";
+pub const REDACTED: &str = "<REDACTED>";
 
 /// The deepest nesting of strings that is searched. A deeper string that may hold a secret is replaced as a whole.
 const MAX_STRING_DEPTH: usize = 8;
@@ -26,13 +28,13 @@ const MAX_STRING_DEPTH: usize = 8;
 /// The deepest nesting of strings that is read in two ways, each of which doubles the work.
 const MAX_AMBIGUOUS_DEPTH: usize = 2;
 
-/// A text without any of these has no secret.
-const CLUES: [&str; 6] = ["passw", "subscription", "crypt", "hmac", "ldapurl", "radiussecret"];
-
 /// A text without its secrets.
 #[derive(Default)]
-pub(super) struct RedactedText {
+pub struct RedactedText {
+    /// The text, with [`REDACTED`] in the place of each secret.
     pub text: String,
+    /// The bytes of the original text before the first token that may give a secret away, other than login rules.
+    safe_length: Option<usize>,
     /// The numbers of the parameters that stand in the place of a secret.
     pub secret_parameters: BTreeSet<i32>,
     /// Whether the text is a command whose secret has yet to be filled in.
@@ -88,14 +90,74 @@ struct Scan<'a> {
     result: RedactedText,
 }
 
-/// Returns `sql` without its secrets.
-pub(super) fn redact(sql: &str) -> RedactedText {
+/// Returns `sql` with [`REDACTED`] in the place of each secret.
+pub fn redact(sql: &str) -> RedactedText {
     redact_code(sql, StatementKind::Other, 0)
 }
 
+/// Returns `text` cut off before its first secret, so that it is safe to show to others. It is also cut off before a
+/// string that may hold one, such as the code of DO. `text` may itself be truncated.
+pub fn without_secrets(text: &str) -> &str {
+    if !has_clue(text) {
+        return text;
+    }
+    let text = &text[..redact(text).safe_length.unwrap_or(text.len())];
+    find_secret_option(text).filter(|_| may_alter_system(text)).map_or(text, |name| &text[..name.start])
+}
+
+/// Returns false for a text that cannot have a secret. Every statement is searched, so this allocates nothing, and
+/// compares a word only where its first two letters stand.
 fn has_clue(text: &str) -> bool {
-    let text = text.to_ascii_lowercase();
-    CLUES.iter().any(|clue| text.contains(clue))
+    let text = text.as_bytes();
+    text.array_windows().enumerate().any(|(at, [first, second])| {
+        let clue: &[u8] = match &[first | 0x20, second | 0x20] {
+            b"pa" => b"passw",
+            b"su" => b"subscription",
+            b"cr" => b"crypt",
+            b"hm" => b"hmac",
+            b"ld" => b"ldapurl",
+            b"ra" => b"radiussecret",
+            _ => return false,
+        };
+        text[at..].get(..clue.len()).is_some_and(|word| word.eq_ignore_ascii_case(clue))
+    })
+}
+
+/// Returns true if the code in a string constant may set a password. The code may be in any language, and may
+/// assemble its statements at run time, so only its words can tell.
+fn sets_password(code: &str) -> bool {
+    let code = code.to_ascii_lowercase().replace("\\n", " ");
+    let words =
+        Vec::from_iter(code.split(|letter: char| !letter.is_ascii_alphabetic()).filter(|word| !word.is_empty()));
+    let is_subscription_statement = |pair: &[&str]| matches!(pair, ["create" | "alter", "subscription"]);
+    if words.contains(&"connection") && words.windows(2).any(is_subscription_statement) {
+        return true;
+    }
+    let is_role_statement = |pair: &[&str]| matches!(pair, ["create" | "alter", "role" | "user" | "group"]);
+    words.contains(&"password") && words.windows(2).any(is_role_statement)
+}
+
+/// Returns whether `text` has ALTER SYSTEM: as a statement, in a string that may run as code, or perhaps in a rest that
+/// is no token, such as a string that was cut short.
+fn may_alter_system(text: &str) -> bool {
+    let mut lexer = Lexer::new(text);
+    let mut last_kind = 0;
+    while let Ok(token) = lexer.next_token() {
+        match token.kind {
+            0 => return false,
+            token::SYSTEM_P if last_kind == token::ALTER => return true,
+            token::SCONST | token::USCONST if mentions_alter_system(&text[token.start..token.end]) => {
+                return true;
+            }
+            kind => last_kind = kind,
+        }
+    }
+    true
+}
+
+fn mentions_alter_system(code: &str) -> bool {
+    let code = code.to_ascii_lowercase();
+    code.match_indices("alter").any(|(at, verb)| code[at + verb.len()..].trim_start().starts_with("system"))
 }
 
 fn is_string(token: &Token<'_>) -> bool {
@@ -211,6 +273,12 @@ impl Scan<'_> {
         self.before(at, distance).map_or("", |token| &self.code[token.start..token.end])
     }
 
+    /// Notes that the text is safe to show at most up to the token at the position `at`.
+    fn note_unsafe(&mut self, at: usize) {
+        let end = self.before(at, 1).map_or(0, |token| token.end);
+        self.result.safe_length.get_or_insert(end);
+    }
+
     /// Returns whether the grammar puts a secret at the position `at`.
     fn is_place_of_secret(&self, at: usize) -> bool {
         let keyword = self.before(at, 1).map(|token| token.kind);
@@ -238,6 +306,10 @@ impl Scan<'_> {
         let tokens = self.tokens;
         let token = &tokens[at];
         let code = self.code;
+        let is_unsafe_string = is_string(token) && self.depth == 0 && sets_password(&code[token.start..token.end]);
+        if self.is_place_of_secret(at) || is_unsafe_string {
+            self.note_unsafe(at);
+        }
         if (self.is_place_of_secret(at) || self.is_place_of_login_rules(at)) && token.kind != token::NULL_P {
             // A string with a percent sign may be a pattern of `format`.
             self.result.is_template |= !is_string(token) || code[token.start..token.end].contains('%');
@@ -294,6 +366,7 @@ impl Scan<'_> {
 
     fn redact_string(&mut self, at: usize) {
         if self.is_place_of_secret(at) || self.is_secret_value(at) {
+            self.note_unsafe(at);
             self.replacements.push((at, REDACTED.to_owned()));
             return;
         }
@@ -315,6 +388,9 @@ impl Scan<'_> {
     fn redact_contents(&mut self, at: usize, value: &str) -> String {
         let kind = if self.text_before(at, 1) == "||" { self.level.string_kind } else { StatementKind::Other };
         let contents = redact_nested_code(value, kind, self.depth + 1);
+        if contents.text != value {
+            self.note_unsafe(at);
+        }
 
         self.level.string_kind = contents.kind;
         self.dynamic_parameters.extend(&contents.secret_parameters);
@@ -348,6 +424,10 @@ impl Scan<'_> {
 
     /// Returns the result. `is_complete` is false if the text goes on with something that is no token.
     fn finish(mut self, is_complete: bool) -> RedactedText {
+        if !is_complete {
+            self.note_unsafe(self.tokens.len());
+        }
+
         // Code that fills in a template may take the secret from any of its variables.
         if self.has_template && self.depth > 0 {
             let assigned = Vec::from_iter((0..self.tokens.len()).filter(|at| self.is_assigned_string(*at)));
@@ -378,5 +458,42 @@ impl Scan<'_> {
         let awaits_value = self.is_place_of_login_rules(self.tokens.len()) || self.is_secret_value(self.tokens.len());
         let is_template = self.result.is_template || is_place_of_secret || is_rest_secret || awaits_value;
         RedactedText { text, is_template, is_complete, ..self.result }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_left_out_wherever_they_stand() {
+        for (text, expected) in [
+            ("select password from users", "select password from users"),
+            ("ALTER ROLE a PASSWORD 'secret'", "ALTER ROLE a PASSWORD"),
+            (
+                "select 1; create /* x */ user \"a\" encrypted Password $$secret$$",
+                "select 1; create /* x */ user \"a\" encrypted Password",
+            ),
+            ("DO $$DECLARE p text := 'secret'; BEGIN EXECUTE 'ALTER ROLE a PASSWORD ' || p; END$$", "DO"),
+            ("DO 'BEGIN UPDATE users SET password = 1; END'", "DO 'BEGIN UPDATE users SET password = 1; END'"),
+            ("select 1a; alter user a password 'secret'", "select"),
+            ("insert into users (password) values ('cut o", "insert into users (password) values ("),
+            ("select crypt('secret', gen_salt('bf'))", "select crypt("),
+        ] {
+            assert_eq!(without_secrets(text), expected);
+        }
+    }
+
+    #[test]
+    fn a_statement_is_cut_before_the_bind_password() {
+        let shown = "ALTER SYSTEM SET hba = 'host all all all ldap ";
+        assert_eq!(without_secrets(&format!("{shown}ldapbindpasswd=pencil ldapserver=a'")), shown);
+        assert!(without_secrets("/* ldapbindpasswd */ DROP TABLE t").ends_with("DROP TABLE t"));
+        assert_eq!(without_secrets("ALTER ROLE a PASSWORD 'pencil'"), "ALTER ROLE a PASSWORD");
+        assert_eq!(without_secrets(&format!("{shown}ldapurl=ldap://ann:pencil@a/o=b'")), shown);
+
+        for code in ["SELECT format('Alter System SET hba = %L', 'ldapbindpasswd=pencil')", "DO $$ldapbindpasswd=pen"] {
+            assert!(!without_secrets(code).contains("pen"), "{code}");
+        }
     }
 }
