@@ -18,7 +18,7 @@ use table::{
     write::{
         RowLocking, Target,
         entry_locks::Assignment,
-        locking::{lock_error, moved_away, unique_columns},
+        locking::{follow_row, unique_columns},
         target::Change,
     },
 };
@@ -671,12 +671,7 @@ where
             if locked.value.is_some() {
                 keys_to_unlock.push(requested_key.clone());
             }
-            let request = locking.request(mode, on_locked);
-            let followed = txn.follow_row(key, locked, &request).await;
-            (key, locked) = followed.map_err(|error| lock_error(&target.table, error))?;
-            if locked.fate == RowStatus::Untraceable {
-                return Err(moved_away());
-            }
+            (key, locked) = follow_row(txn, &target.table, key, locked, &locking.request(mode, on_locked)).await?;
         }
 
         let Some(mut value) = locked.value.filter(|_| !locked.skipped) else { continue };

@@ -221,9 +221,8 @@ impl RowLocking {
             return Err(concurrent_change());
         }
 
-        let (key, row) = txn.follow_row(key.clone(), row, lock).await.map_err(|error| lock_error(table, error))?;
+        let (key, row) = follow_row(txn, table, key.clone(), row, lock).await?;
         match row.value {
-            _ if row.fate == RowStatus::Untraceable => Err(moved_away()),
             _ if row.own_change != OwnChange::None => Ok(RowVersion::SelfModified(row.own_change)),
             Some(value) if !row.skipped => Ok(RowVersion::Updated(key, value)),
             _ => Ok(RowVersion::Absent),
@@ -310,6 +309,22 @@ pub fn known_version(snapshot: Timestamp, row: &LockedRow) -> Option<RowVersion>
 pub fn lock_error(table: &TableDescriptor, error: kv::Error) -> SqlError {
     let kv::Error::RowLocked { .. } = error else { return error.into() };
     SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{}\"", table.name))
+}
+
+/// Follows a locked row through its changes of primary key, and returns it locked under its last key. Fails with 40001
+/// if it has moved to another partition, and with 55P03 if `lock` may not wait for it.
+pub async fn follow_row(
+    txn: &Txn,
+    table: &TableDescriptor,
+    key: Bytes,
+    row: LockedRow,
+    lock: &RowLock,
+) -> SqlResult<(Bytes, LockedRow)> {
+    let (key, row) = txn.follow_row(key, row, lock).await.map_err(|error| lock_error(table, error))?;
+    if row.fate == RowStatus::Untraceable {
+        return Err(moved_away());
+    }
+    Ok((key, row))
 }
 
 /// Returns error 40001 for a row that a concurrent update has moved to another partition ([`RowStatus::Untraceable`]).
