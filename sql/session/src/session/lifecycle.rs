@@ -18,14 +18,8 @@ use super::{
     protocol::request::ClientRequestInProgress,
     settings::Settings,
     state::{
-        SessionState,
-        names::NameResolution,
-        outbox::Outbox,
-        portals::Portals,
-        prepared_statement::PreparedStatements,
-        replication::ReplicationState,
-        statement::StatementState,
-        transaction::{Transaction, TransactionState},
+        NameResolution, Outbox, Portals, PreparedStatements, ReplicationState, SessionState, StatementState,
+        Transaction, TransactionState,
     },
 };
 

@@ -24,12 +24,7 @@ use super::{
     Session,
     protocol::request::ClientRequestInProgress,
     settings::migration::MigratableSettings,
-    state::{
-        SessionState,
-        portal::CursorHoldState,
-        prepared_statement::{PreparedStatement, StatementOrCursorMetadata},
-        transaction::TransactionState,
-    },
+    state::{CursorHoldState, PreparedStatement, SessionState, StatementOrCursorMetadata, TransactionState},
 };
 use crate::{
     field::Field,

@@ -84,6 +84,6 @@ pub use self::{
     },
     query::remote_rows::RemoteRowsStatement,
     settings::{connection_settings::ConnectionSettings, start_options::asks_for_replication},
-    state::{replication::ApplyRole, transaction::TransactionStatus},
+    state::{ApplyRole, TransactionStatus},
     walsender::{CommandOutput, CommandResponse, StreamMessage, WalSender},
 };

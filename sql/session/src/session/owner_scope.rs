@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use catalog::{access::denied, error::SqlResult};
 
-use super::{Session, settings::Values, state::replication::ApplyRole};
+use super::{Session, settings::Values, state::ApplyRole};
 
 /// Maintenance fixes the search path, so that its caller cannot choose what the names in the owner's functions mean.
 const MAINTENANCE_PATH: &str = "search_path=pg_catalog, pg_temp";

@@ -12,14 +12,8 @@ use super::{
     protocol::request::ClientRequestInProgress,
     settings::Settings,
     state::{
-        SessionState,
-        names::NameResolution,
-        outbox::Outbox,
-        portals::Portals,
-        prepared_statement::{PreparedStatement, PreparedStatements},
-        replication::ReplicationState,
-        statement::StatementState,
-        transaction::{OpenTransaction, Transaction},
+        NameResolution, OpenTransaction, Outbox, Portals, PreparedStatement, PreparedStatements, ReplicationState,
+        SessionState, StatementState, Transaction,
     },
 };
 

@@ -18,7 +18,7 @@ use table::write::Target;
 use super::{
     SessionView,
     settings::{Settings, definitions::TRANSACTION_MODE_SETTINGS},
-    state::{names::CachedSessionCatalog, transaction::TransactionState},
+    state::{CachedSessionCatalog, TransactionState},
 };
 
 /// Maximum number of catalog snapshots that a session caches, one for each combination of user and search path. A

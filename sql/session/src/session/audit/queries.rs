@@ -16,7 +16,7 @@ use crate::{
     session::{
         Session,
         settings::{Settings, audit_settings::AuditSettings},
-        state::portal::Portal,
+        state::Portal,
     },
 };
 

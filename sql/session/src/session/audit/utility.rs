@@ -19,7 +19,7 @@ use crate::{
     plan::PlanKind,
     session::{
         Session,
-        state::portal::{Portal, RunningStatement},
+        state::{Portal, RunningStatement},
     },
 };
 

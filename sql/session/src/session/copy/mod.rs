@@ -53,8 +53,8 @@ use super::{
         step::{CopyFormat, RowBatch},
     },
     state::{
-        portal::{CommandTag, CopyOut, CopyOutStage, CopyOutWriter, Portal, PortalState, RowSource, RunningStatement},
-        prepared_statement::PreparedStatement,
+        CommandTag, CopyOut, CopyOutStage, CopyOutWriter, Portal, PortalState, PreparedStatement, RowSource,
+        RunningStatement,
     },
 };
 use crate::{field::Field, plan::PlanKind};

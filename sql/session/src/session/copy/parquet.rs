@@ -22,7 +22,7 @@ use crate::{
     field::Field,
     session::{
         Session, Step,
-        state::portal::{PortalResultDelivery, PortalState},
+        state::{PortalResultDelivery, PortalState},
     },
 };
 

@@ -22,7 +22,7 @@ use crate::session::{
     Session,
     host::SessionHost,
     query::running::ExecutorRowSource,
-    state::{portal::CursorHoldState, portals::no_cursor_error},
+    state::{CursorHoldState, no_cursor_error},
 };
 
 fn invalid_cursor_state_error(cursor: &str, problem: impl std::fmt::Display) -> SqlError {

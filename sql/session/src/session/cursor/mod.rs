@@ -24,10 +24,8 @@ use super::{
     protocol::output::RowBuffer,
     query::{RunningQuery, running::ExecutorRowSource},
     state::{
-        portal::{CommandTag, CursorHoldState, CursorOptions, Portal, PortalState, RowSource, RunningStatement},
-        portals::no_cursor_error,
-        prepared_statement::{PreparedStatement, StatementOrCursorMetadata},
-        statement_memory::parse_tree_bytes,
+        CommandTag, CursorHoldState, CursorOptions, Portal, PortalState, PreparedStatement, RowSource,
+        RunningStatement, StatementOrCursorMetadata, no_cursor_error, parse_tree_bytes,
     },
 };
 use crate::plan::{QueryStatement, StatementPlan};

@@ -21,7 +21,7 @@ use table::{
 use crate::session::{
     TransactionAccess,
     settings::definitions::FETCH_CONSISTENCY_SETTING,
-    state::statistics::{CumulativeStatistics, DatabaseStatistics, ObjectStatistics},
+    state::{CumulativeStatistics, DatabaseStatistics, ObjectStatistics},
 };
 
 /// The maximum number of values that a transaction keeps under `stats_fetch_consistency = cache`.

@@ -12,7 +12,7 @@ use ddl::access::grant;
 use futures::{FutureExt, future::try_join_all};
 use gateway::cancel::StatementGuard;
 
-use crate::session::{TransactionAccess, state::large_objects::LargeObjectDescriptor};
+use crate::session::{TransactionAccess, state::LargeObjectDescriptor};
 
 /// The flags of `lo_open`.
 const INV_WRITE: i64 = 0x2_0000;

@@ -15,7 +15,7 @@ use replication::{
 
 use crate::session::{
     SessionView, TransactionAccess,
-    state::replication::{ReplicationState, SessionOrigin},
+    state::{ReplicationState, SessionOrigin},
 };
 
 /// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_ORIGIN_FUNCTION_OID`].

@@ -13,7 +13,7 @@ use catalog::types::values::to_epoch;
 use gateway::config::GatewayConfig;
 use pg::session_snapshot::SessionClock;
 
-use crate::session::{Session, state::transaction::TransactionState};
+use crate::session::{Session, state::TransactionState};
 
 /// Cluster time for `clock_timestamp()`, and the running statement's start time for `statement_timestamp()`.
 pub(crate) struct StatementClock {

@@ -23,7 +23,7 @@ use crate::session::{
         definitions::ignored_setting_default,
         descriptions::{DESCRIBED, convert_to_unit},
     },
-    state::{portal::CursorHoldState, portals::Portals, prepared_statement::PreparedStatements},
+    state::{CursorHoldState, Portals, PreparedStatements},
 };
 
 fn text_or_null(value: &str) -> Datum {

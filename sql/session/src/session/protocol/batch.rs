@@ -16,7 +16,7 @@ use syntax::Command;
 use super::request::{Batch, BatchRetryStage, ClientRequestInProgress, SimpleQueryState, SimpleStatement};
 use crate::session::{
     Session, Step,
-    state::mark::Undo,
+    state::Undo,
     transaction::retry::{MAX_STATEMENT_RETRIES, RETRY_BACKOFF},
     utility::ClassifiedStatement,
 };

@@ -9,7 +9,7 @@ use super::{request::ClientRequestInProgress, step::Step};
 use crate::session::{
     Session,
     settings::connection_settings::ConnectionSettings,
-    state::transaction::{TransactionState, TransactionStatus},
+    state::{TransactionState, TransactionStatus},
 };
 
 impl Session {

@@ -15,10 +15,7 @@ use crate::{
     plan::PlanKind,
     session::{
         Session, Step, TransactionStatus,
-        state::{
-            portal::{CommandTag, Portal, PortalState, RowSource, no_portal_error},
-            prepared_statement::StatementOrCursorMetadata,
-        },
+        state::{CommandTag, Portal, PortalState, RowSource, StatementOrCursorMetadata, no_portal_error},
         utility::{ClassifiedStatement, parse_and_classify},
     },
 };

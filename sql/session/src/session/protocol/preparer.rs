@@ -18,9 +18,7 @@ use crate::{
         host::function_host::severity_of,
         parts::StatementPreparer,
         state::{
-            portal::{Portal, RunningStatement},
-            prepared_statement::{PreparedStatement, StatementOrCursorMetadata},
-            statement_memory::{StatementMemory, parse_tree_bytes},
+            Portal, PreparedStatement, RunningStatement, StatementMemory, StatementOrCursorMetadata, parse_tree_bytes,
         },
         transaction::as_of::explain_missing_table,
         utility::{ClassifiedStatement, control::show_fields, parse_and_classify},

@@ -6,7 +6,7 @@ use catalog::error::{SqlError, SqlResult};
 use table::spill::Reservation;
 
 use super::step::Step;
-use crate::session::{state::portal::Portal, utility::ClassifiedStatement};
+use crate::session::{state::Portal, utility::ClassifiedStatement};
 
 /// The work that [`Session::next`] continues.
 pub(crate) enum ClientRequestInProgress {

@@ -7,12 +7,11 @@ use futures::future::BoxFuture;
 use gateway::thread;
 
 use super::step::{RowBatch, Step};
-use crate::keyplan::run::RangePage;
-use crate::session::{
-    Session,
-    state::{
-        portal::{CommandTag, Portal, PortalState, RowSource, RunningStatement},
-        transaction::TransactionState,
+use crate::{
+    keyplan::run::RangePage,
+    session::{
+        Session,
+        state::{CommandTag, Portal, PortalState, RowSource, RunningStatement, TransactionState},
     },
 };
 

@@ -23,10 +23,7 @@ use crate::{
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
     session::{
         parts::StatementPreparer,
-        state::{
-            portal::{Portal, PortalResultDelivery},
-            prepared_statement::{PreparedStatement, no_statement_error},
-        },
+        state::{Portal, PortalResultDelivery, PreparedStatement, no_statement_error},
         transaction::as_of::explain_missing_table,
     },
 };

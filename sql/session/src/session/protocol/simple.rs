@@ -9,11 +9,7 @@ use syntax::{Command, check_no_parameters, split};
 use super::request::{Batch, ClientRequestInProgress, SimpleQueryState, SimpleStatement};
 use crate::session::{
     Session, Step,
-    state::{
-        portal::{Portal, PortalState},
-        prepared_statement::PreparedStatement,
-        transaction::TransactionState,
-    },
+    state::{Portal, PortalState, PreparedStatement, TransactionState},
     utility::{ClassifiedStatement, UtilityStatement, parse_and_classify},
 };
 

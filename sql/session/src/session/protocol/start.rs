@@ -9,10 +9,7 @@ use crate::{
     session::{
         Session,
         settings::derived::to_unix_us,
-        state::{
-            portal::{Portal, RunningStatement, StatementStatsRecorder},
-            transaction::TransactionState,
-        },
+        state::{Portal, RunningStatement, StatementStatsRecorder, TransactionState},
     },
 };
 

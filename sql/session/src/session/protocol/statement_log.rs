@@ -12,7 +12,7 @@ use syntax::split;
 use crate::session::{
     SessionLog, audit,
     settings::{Settings, log_settings::LogClass},
-    state::portal::Portal,
+    state::Portal,
 };
 
 /// Logs a line with the fields that identify the session.

@@ -12,10 +12,7 @@ use crate::{
     session::{
         SessionView,
         settings::definitions::SEARCH_PATH_SETTING,
-        state::{
-            portal::{ExecutedPlan, StatementStatsRecorder},
-            prepared_statement::PreparedStatement,
-        },
+        state::{ExecutedPlan, PreparedStatement, StatementStatsRecorder},
     },
 };
 

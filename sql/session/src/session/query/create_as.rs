@@ -21,10 +21,7 @@ use crate::{
     plan::StatementPlan,
     session::{
         Session, TransactionAccess,
-        state::{
-            portal::{Portal, RunningStatement},
-            prepared_statement::PreparedStatement,
-        },
+        state::{Portal, PreparedStatement, RunningStatement},
         utility::command::SchemaStatement,
     },
 };

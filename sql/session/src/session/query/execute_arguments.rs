@@ -22,10 +22,7 @@ use crate::{
     plan::PlanKind,
     session::{
         Session,
-        state::{
-            portal::{Portal, RunningStatement},
-            prepared_statement::PreparedStatement,
-        },
+        state::{Portal, PreparedStatement, RunningStatement},
     },
 };
 

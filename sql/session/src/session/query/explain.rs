@@ -39,9 +39,7 @@ use crate::{
         host::HostScope,
         protocol::step::RowShape,
         settings::definitions::{ADVICE_STASH_NAME_SETTING, ALWAYS_EXPLAIN_ADVICE_SETTING, COMPUTE_QUERY_ID_SETTING},
-        state::portal::{
-            CommandTag, CursorOptions, Portal, PortalState, RunningStatement, completed_statement_with_rows,
-        },
+        state::{CommandTag, CursorOptions, Portal, PortalState, RunningStatement, completed_statement_with_rows},
     },
 };
 

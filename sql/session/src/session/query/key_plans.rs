@@ -18,7 +18,7 @@ use crate::{
     session::{
         Session, TransactionAccess,
         protocol::step::RowShape,
-        state::portal::{CommandTag, Portal, RowSource, RunningStatement, completed_statement_with_rows},
+        state::{CommandTag, Portal, RowSource, RunningStatement, completed_statement_with_rows},
     },
 };
 

@@ -37,7 +37,7 @@ use crate::{
         Session,
         parts::StatementPreparer,
         protocol::revalidate::without_as_of,
-        state::{portal::Portal, prepared_statement::PreparedStatement},
+        state::{Portal, PreparedStatement},
     },
 };
 

@@ -27,9 +27,7 @@ use crate::{
         cursor::scroll::CursorRows,
         host::HostScope,
         protocol::output::RowBuffer,
-        state::portal::{
-            CommandTag, Portal, PortalResultDelivery, RowSource, RuleActionRowsDestination, RunningStatement,
-        },
+        state::{CommandTag, Portal, PortalResultDelivery, RowSource, RuleActionRowsDestination, RunningStatement},
     },
 };
 

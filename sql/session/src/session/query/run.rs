@@ -14,11 +14,7 @@ use crate::{
     plan::{PlanKind, StatementPlan},
     session::{
         Session,
-        state::{
-            mark::Undo,
-            portal::{Portal, RunningStatement},
-            transaction::{FirstSnapshot, TransactionState},
-        },
+        state::{FirstSnapshot, Portal, RunningStatement, TransactionState, Undo},
         transaction::retry::{MAX_STATEMENT_RETRIES, RETRY_BACKOFF},
     },
 };

@@ -13,10 +13,7 @@ use crate::{
     plan::{ConstraintChecks, PlanKind},
     session::{
         Session,
-        state::{
-            mark::Undo,
-            portal::{Portal, RunningStatement},
-        },
+        state::{Portal, RunningStatement, Undo},
     },
 };
 

@@ -8,25 +8,42 @@
 //!
 //! A `mark` records these values at one moment, so that what follows can be undone.
 
-pub(super) mod ddl_commands;
-pub(super) mod large_objects;
-pub(super) mod mark;
-pub(super) mod names;
-pub(super) mod outbox;
-pub(super) mod portal;
-pub(super) mod portals;
-pub(super) mod prepared_statement;
-pub(super) mod replication;
-pub(super) mod statement;
-pub(super) mod statement_memory;
-pub(super) mod statistics;
-pub(super) mod transaction;
+mod ddl_commands;
+mod large_objects;
+mod mark;
+mod names;
+mod outbox;
+mod portal;
+mod portals;
+mod prepared_statement;
+mod replication;
+mod statement;
+mod statement_memory;
+mod statistics;
+mod transaction;
 
-use self::{
-    names::NameResolution, portals::Portals, prepared_statement::PreparedStatements, replication::ReplicationState,
-    transaction::Transaction,
-};
 use super::{audit::AuditTrail, settings::Settings};
+
+pub(super) use self::{
+    ddl_commands::{DdlDryRun, EventTriggerState, TableRewrite, TableRewriteEventState},
+    large_objects::LargeObjectDescriptor,
+    mark::{CommitWork, Mark, SubtransactionStart, Traces, Undo},
+    names::{CachedSessionCatalog, NameResolution},
+    outbox::Outbox,
+    portal::{
+        CommandTag, CopyOut, CopyOutStage, CopyOutWriter, CursorHoldState, CursorOptions, ExecutedPlan, Portal,
+        PortalResultDelivery, PortalState, RowSource, RuleActionRowsDestination, RunningStatement,
+        StatementStatsRecorder, completed_statement_with_rows, no_portal_error,
+    },
+    portals::{Portals, no_cursor_error},
+    prepared_statement::{PreparedStatement, PreparedStatements, StatementOrCursorMetadata, no_statement_error},
+    replication::{ReplicationState, SessionOrigin},
+    statement::StatementState,
+    statement_memory::{StatementMemory, parse_tree_bytes},
+    statistics::{CumulativeStatistics, DatabaseStatistics, ObjectStatistics},
+    transaction::{FirstSnapshot, OpenTransaction, Savepoint, Transaction, TransactionState},
+};
+pub use self::{replication::ApplyRole, transaction::TransactionStatus};
 
 /// All of a session that outlasts a statement. Its part that other sessions can reach, such as its advisory locks, is
 /// in its [`gateway::backend::Backend`].

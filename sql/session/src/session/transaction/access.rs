@@ -21,7 +21,7 @@ use table::{
 
 use crate::session::{
     TransactionAccess,
-    state::transaction::{FirstSnapshot, OpenTransaction, TransactionState},
+    state::{FirstSnapshot, OpenTransaction, TransactionState},
 };
 
 impl TransactionAccess<'_> {

@@ -11,7 +11,7 @@ use executor::plan_cache::CachedQuery;
 use crate::{
     keyplan::{KeyPlan, ModifyPlan},
     plan::{PlanKind, StatementPlan},
-    session::{TransactionAccess, state::transaction::FirstSnapshot},
+    session::{TransactionAccess, state::FirstSnapshot},
 };
 
 impl TransactionAccess<'_> {

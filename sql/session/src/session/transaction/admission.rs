@@ -10,10 +10,7 @@ use crate::{
     plan::{PlanKind, StatementPlan},
     session::{
         Session, SessionView,
-        state::{
-            portal::{Portal, PortalResultDelivery},
-            transaction::TransactionState,
-        },
+        state::{Portal, PortalResultDelivery, TransactionState},
     },
 };
 

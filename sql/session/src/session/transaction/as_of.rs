@@ -26,7 +26,7 @@ use crate::{
     plan::StatementPlan,
     session::{
         Session, TransactionAccess,
-        state::transaction::{OpenTransaction, Transaction, TransactionState},
+        state::{OpenTransaction, Transaction, TransactionState},
     },
 };
 

@@ -21,7 +21,7 @@ use super::{
     publication::{MIN_PUBLICATION_WAIT, publish_schema_change, settle_garbage, wait_for_publication},
 };
 use crate::session::{
-    Session, TransactionAccess, functions::origins::record_origin_progress_in_txn, state::transaction::TransactionState,
+    Session, TransactionAccess, functions::origins::record_origin_progress_in_txn, state::TransactionState,
 };
 
 impl Session {

@@ -11,7 +11,7 @@ use catalog::{
 use futures::{FutureExt, future::BoxFuture};
 use table::constraint::{ConstraintEnforcer, ConstraintState, EventQueue, Step};
 
-use crate::session::{Session, TransactionAccess, host::evaluator::SessionEvaluator, state::portal::RunningStatement};
+use crate::session::{Session, TransactionAccess, host::evaluator::SessionEvaluator, state::RunningStatement};
 
 impl Session {
     /// Runs SET CONSTRAINTS, and checks the constraints that become immediate. If `single` (outside of a transaction

@@ -13,7 +13,7 @@ use table::write::Isolation;
 use crate::session::{
     Session, SessionView, SettingsEditor, TransactionAccess, TransactionStatus,
     settings::Settings,
-    state::{portal::RunningStatement, transaction::TransactionState},
+    state::{RunningStatement, TransactionState},
 };
 
 impl Session {

@@ -10,7 +10,7 @@ use table::{
     reader::Reader,
 };
 
-use crate::session::{TransactionAccess, state::transaction::Transaction};
+use crate::session::{TransactionAccess, state::Transaction};
 
 impl Transaction {
     /// Returns whether a lookup by key could miss a row that the transaction's snapshot must see. That can happen if

@@ -13,7 +13,7 @@ use gateway::{
     placement::{Goal, OnMisplaced},
 };
 
-use crate::session::{Session, state::transaction::TransactionState};
+use crate::session::{Session, state::TransactionState};
 
 const MESSAGE: &str = "the change is committed, but rows still lie outside of its constraints";
 const HINT: &str = "PD goes on moving them, and flaredb.regions shows what is left. Set the constraints again to wait.";

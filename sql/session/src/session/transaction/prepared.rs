@@ -27,7 +27,7 @@ use super::{
 use crate::session::{
     Session, TransactionAccess, TransactionStatus,
     functions::{origins::record_origin_progress_in_txn, xid},
-    state::{portal::CursorHoldState, transaction::OpenTransaction},
+    state::{CursorHoldState, OpenTransaction},
 };
 
 const PREPARE_TAG: &str = "PREPARE TRANSACTION";

@@ -12,7 +12,7 @@ use futures::{FutureExt, future::BoxFuture};
 use gateway::Gateway;
 
 use super::commit_wait::CommitWait;
-use crate::session::state::outbox::Outbox;
+use crate::session::state::Outbox;
 
 /// The least time that a commit waits for the publication of its schema change, whatever `statement_timeout` says. All
 /// nodes that work confirm within it, so a short timeout does not hide a change from the client's next statement.

@@ -15,7 +15,7 @@ use kv::{CommitOptions, ScanOptions, Txn};
 use proto::Timestamp;
 use table::write::recorder::{ChangeRecorder, LoadRecorder};
 
-use crate::session::{TransactionAccess, state::transaction::Transaction};
+use crate::session::{TransactionAccess, state::Transaction};
 
 /// Maximum bytes of a logical message with its prefix. With its key and header, it must fit into one kv row.
 const MAX_LOGICAL_MESSAGE_BYTES: usize = 8_000_000;

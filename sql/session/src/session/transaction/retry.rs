@@ -20,10 +20,7 @@ use crate::{
     plan::PlanKind,
     session::{
         Session,
-        state::{
-            mark::Mark,
-            portal::{CursorHoldState, Portal},
-        },
+        state::{CursorHoldState, Mark, Portal},
     },
 };
 

@@ -9,7 +9,7 @@ use kv::{DetachedRows, Txn};
 use table::counters::Counter;
 
 use super::commit_wait::CommitWait;
-use crate::session::{Session, state::transaction::TransactionState};
+use crate::session::{Session, state::TransactionState};
 
 /// How long to wait for an aborted transaction's locks to be released before sending its error to the client. The wait
 /// is limited because a store may be unreachable.

@@ -9,10 +9,7 @@ use gateway::{Gateway, backend::Backend};
 
 use crate::session::{
     Session, TransactionAccess, TransactionStatus,
-    state::{
-        mark::Undo,
-        transaction::{OpenTransaction, Savepoint, Transaction, TransactionState},
-    },
+    state::{OpenTransaction, Savepoint, Transaction, TransactionState, Undo},
 };
 
 /// Returns the savepoint name for a PL/pgSQL block with EXCEPTION. It contains a NUL, so no SQL statement can name it.

@@ -16,7 +16,7 @@ use table::write::Isolation;
 
 use crate::session::{
     TransactionAccess,
-    state::transaction::{FirstSnapshot, OpenTransaction},
+    state::{FirstSnapshot, OpenTransaction},
 };
 
 /// The first pause between polls while a DEFERRABLE transaction waits for writers to end. It doubles each time.

@@ -13,7 +13,7 @@ use gateway::{Gateway, backend::Backend};
 use proto::{Timestamp, version::Feature};
 use table::write::Isolation;
 
-use crate::session::{TransactionAccess, state::transaction::FirstSnapshot};
+use crate::session::{TransactionAccess, state::FirstSnapshot};
 
 /// What stands in the place of the seal for a slot's snapshot, which its exporter announces exactly. The nodes of cluster
 /// version 8 know nothing else.

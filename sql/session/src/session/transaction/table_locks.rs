@@ -23,11 +23,7 @@ use gateway::{
 use super::as_of::check_not_temporary;
 use crate::session::{
     TransactionAccess,
-    state::{
-        portal::RunningStatement,
-        prepared_statement::PreparedStatement,
-        transaction::{Transaction, TransactionState},
-    },
+    state::{PreparedStatement, RunningStatement, Transaction, TransactionState},
 };
 
 /// Returns the oids of the relations that a view reads, also through other views. Each comes with the view whose owner

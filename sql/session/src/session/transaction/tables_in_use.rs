@@ -16,7 +16,7 @@ use table::{
 use crate::session::{
     Session,
     host::evaluator::SessionEvaluator,
-    state::portal::{CursorHoldState, Portal, PortalState},
+    state::{CursorHoldState, Portal, PortalState},
 };
 
 impl Session {

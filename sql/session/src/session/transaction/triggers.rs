@@ -11,7 +11,7 @@ use pg::Catalog;
 use planner::triggers::{Event, Operation, Timing, Trigger, triggers};
 use table::constraint::{self, EventKind, TriggerEvent};
 
-use crate::session::{Session, host::HostScope, state::portal::RunningStatement, utility::command::SchemaStatement};
+use crate::session::{Session, host::HostScope, state::RunningStatement, utility::command::SchemaStatement};
 
 /// The AFTER ROW triggers of one table and operation, looked up once for many deferred events.
 pub(crate) struct DeferredTriggerDefinitions {

@@ -7,9 +7,8 @@ use crate::session::{
     Session,
     settings::{ChangedSettings, Values},
     state::{
-        SessionState,
-        mark::{CommitWork, Mark, SubtransactionStart, Traces, Undo},
-        transaction::{OpenTransaction, Transaction, TransactionState},
+        CommitWork, Mark, OpenTransaction, SessionState, SubtransactionStart, Traces, Transaction, TransactionState,
+        Undo,
     },
 };
 

@@ -24,7 +24,7 @@ use crate::session::{
     Session, TransactionAccess,
     functions::large_objects::{change_large_object_acl_or_owner, reassign_or_drop_large_objects},
     settings::definitions::SEARCH_PATH_SETTING,
-    state::portal::RunningStatement,
+    state::RunningStatement,
 };
 
 /// Runs a statement about privileges or owners, or CREATE SCHEMA.

@@ -31,7 +31,7 @@ use proto::Timestamp;
 use syntax::AsOfTime;
 
 use super::{branch_rights::Template, command::SchemaStatement, database::check_may_copy};
-use crate::session::{LocalSession, Session, node::SqlNode, state::portal::RunningStatement};
+use crate::session::{LocalSession, Session, node::SqlNode, state::RunningStatement};
 
 const TAG: &str = "CREATE DATABASE";
 

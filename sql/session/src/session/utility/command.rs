@@ -40,11 +40,7 @@ use crate::session::{
     },
     host::evaluator::SessionEvaluator,
     settings::definitions::needs_superuser,
-    state::{
-        mark::{Mark, Undo},
-        portal::RunningStatement,
-        transaction::FirstSnapshot,
-    },
+    state::{FirstSnapshot, Mark, RunningStatement, Undo},
     transaction::tables_in_use::check_no_other_temporary_relations,
 };
 

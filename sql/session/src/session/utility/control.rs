@@ -19,10 +19,7 @@ use crate::{
             definitions::{ROLE_SETTING, SESSION_AUTHORIZATION_SETTING},
             descriptions::short_description,
         },
-        state::{
-            portal::{CommandTag, RunningStatement},
-            prepared_statement::no_statement_error,
-        },
+        state::{CommandTag, RunningStatement, no_statement_error},
     },
 };
 

@@ -8,7 +8,7 @@ use catalog::{
 use pg::extensions::pg_cron;
 
 use super::command::SchemaStatement;
-use crate::session::{Session, state::portal::RunningStatement};
+use crate::session::{Session, state::RunningStatement};
 
 const CREATE_EXTENSION_TAG: &str = "CREATE EXTENSION";
 

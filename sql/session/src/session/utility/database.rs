@@ -23,7 +23,7 @@ use futures::FutureExt;
 use proto::wire::SignalRequest;
 
 use super::command::SchemaStatement;
-use crate::session::{Session, SessionView, settings::identity, state::portal::RunningStatement};
+use crate::session::{Session, SessionView, settings::identity, state::RunningStatement};
 
 /// How long to wait for other sessions to leave a database, for example before DROP DATABASE.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use ddl::table::{alter_table, definition};
 use futures::future::BoxFuture;
 
 use super::command::SchemaStatement;
-use crate::session::{Session, TransactionAccess, state::portal::RunningStatement};
+use crate::session::{Session, TransactionAccess, state::RunningStatement};
 
 /// Runs DDL for tables and indexes.
 pub(super) fn run<'a>(

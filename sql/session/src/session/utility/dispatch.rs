@@ -15,7 +15,7 @@ use super::{
     statement::{ClassifiedStatement, UtilityStatement},
     subscription,
 };
-use crate::session::{Session, state::portal::RunningStatement};
+use crate::session::{Session, state::RunningStatement};
 
 /// Runs a utility statement. `single` means that it is alone in its message and outside of a transaction.
 pub(super) fn run<'a>(

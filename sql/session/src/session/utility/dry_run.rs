@@ -12,7 +12,7 @@ use ddl::{PendingDdl, object, table::typed_table};
 use futures::FutureExt;
 
 use super::command::{SchemaStatement, update_dependent_objects};
-use crate::session::{Session, state::ddl_commands::DdlDryRun};
+use crate::session::{Session, state::DdlDryRun};
 
 impl DdlDryRun {
     /// Returns `catalog` with the statement's changes.

@@ -29,12 +29,7 @@ use crate::{
     session::{
         Session, SessionView, TransactionAccess,
         host::HostScope,
-        state::{
-            ddl_commands::EventTriggerState,
-            mark::Undo,
-            portal::{Portal, RunningStatement},
-            statement::StatementState,
-        },
+        state::{EventTriggerState, Portal, RunningStatement, StatementState, Undo},
     },
 };
 

@@ -6,7 +6,7 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
 };
 
-use crate::session::{SettingsEditor, state::portal::RunningStatement};
+use crate::session::{SettingsEditor, state::RunningStatement};
 
 /// Runs LOAD for the library in `file`.
 pub(super) fn run(editor: SettingsEditor<'_>, file: &str) -> SqlResult<RunningStatement> {

@@ -27,7 +27,7 @@ use crate::session::{
     Session, SessionView, TransactionAccess,
     host::evaluator::SessionEvaluator,
     settings::definitions::STATISTICS_TARGET_SETTING,
-    state::{outbox::Outbox, portal::RunningStatement},
+    state::{Outbox, RunningStatement},
     transaction::table_locks,
 };
 

@@ -20,7 +20,7 @@ use crate::{
             create_as::{CreateAsOutcome, grant_owner_write_privileges, set_table_access_control},
             execute_arguments::Arguments,
         },
-        state::portal::RunningStatement,
+        state::RunningStatement,
     },
 };
 

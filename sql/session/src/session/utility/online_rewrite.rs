@@ -21,7 +21,7 @@ use catalog::{
 use super::command::SchemaStatement;
 use crate::session::{
     Session,
-    state::{mark::Undo, portal::RunningStatement},
+    state::{RunningStatement, Undo},
 };
 
 fn is_deadlock(error: &SqlError) -> bool {

@@ -14,7 +14,7 @@ use super::{
     command::SchemaStatement,
     extension_script::{CREATE_TAG, error_place::ScriptText},
 };
-use crate::session::{Session, state::portal::RunningStatement};
+use crate::session::{Session, state::RunningStatement};
 
 /// Runs CREATE EXTENSION for `postgis`.
 pub(super) async fn create_extension(session: &mut Session, sql: &str, single: bool) -> SqlResult<RunningStatement> {

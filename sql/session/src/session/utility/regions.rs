@@ -22,7 +22,7 @@ use syntax::{
 use super::command::SchemaStatement;
 use crate::session::{
     Session,
-    state::{outbox::Outbox, portal::RunningStatement},
+    state::{Outbox, RunningStatement},
 };
 
 impl Session {

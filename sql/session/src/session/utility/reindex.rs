@@ -21,7 +21,7 @@ use ddl::{
 use pg::maintenance::{Reindex, ReindexScope};
 use table::{codec::IndexCodec, constraint::unique::all_distinct, write::Target};
 
-use crate::session::{Session, TransactionAccess, host::evaluator::SessionEvaluator, state::portal::RunningStatement};
+use crate::session::{Session, TransactionAccess, host::evaluator::SessionEvaluator, state::RunningStatement};
 
 const COMMAND_TAG: &str = "REINDEX";
 

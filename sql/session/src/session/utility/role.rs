@@ -13,7 +13,7 @@ use crate::session::{
         definitions::{ROLE_SETTING, TEXT_SEARCH_CONFIG_SETTING},
         identity,
     },
-    state::portal::RunningStatement,
+    state::RunningStatement,
 };
 
 /// Checks the value that the statement stores for a setting, if any, and runs it.

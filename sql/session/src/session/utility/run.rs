@@ -15,10 +15,7 @@ use crate::{
     plan::PlanKind,
     session::{
         Session,
-        state::{
-            mark::Undo,
-            portal::{CommandTag, Portal, RunningStatement},
-        },
+        state::{CommandTag, Portal, RunningStatement, Undo},
         transaction::retry::is_retry_safe_command,
     },
 };

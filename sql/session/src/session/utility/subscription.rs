@@ -27,7 +27,7 @@ use replication::{
 };
 
 use super::command::SchemaStatement;
-use crate::session::{Session, SessionView, TransactionAccess, functions::origins, state::portal::RunningStatement};
+use crate::session::{Session, SessionView, TransactionAccess, functions::origins, state::RunningStatement};
 
 /// How often DROP SUBSCRIPTION tries to take the origin, which a starting worker may get first.
 const MAX_ORIGIN_TAKEOVER_ATTEMPTS: u32 = 20;

@@ -33,10 +33,7 @@ use planner::plan::{NodeKind, Plan, Scan, ScanColumn};
 use super::{command::SchemaStatement, event_triggers::EventTriggerRunner};
 use crate::session::{
     Session,
-    state::{
-        ddl_commands::{DdlDryRun, TableRewrite, TableRewriteEventState},
-        statement::StatementState,
-    },
+    state::{DdlDryRun, StatementState, TableRewrite, TableRewriteEventState},
 };
 
 /// Returns true if a scan's result may depend on whether its table has the present definition or the definition `new`.

@@ -14,7 +14,7 @@ use pg::{SessionSnapshot, tree::Query};
 use syntax::AsOfTime;
 
 use super::types::TypeHistory;
-use crate::session::{Session, state::transaction::TransactionState};
+use crate::session::{Session, state::TransactionState};
 
 /// A snapshot of the past with its catalog. It holds back garbage collection while it lives.
 pub(super) struct Moment {

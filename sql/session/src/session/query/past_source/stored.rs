@@ -26,10 +26,7 @@ use crate::{
     session::{
         Session,
         query::running::QueryOptions,
-        state::{
-            portal::{Portal, RunningStatement},
-            prepared_statement::PreparedStatement,
-        },
+        state::{Portal, PreparedStatement, RunningStatement},
     },
 };
 

@@ -34,7 +34,7 @@ use crate::session::{
     audit::AuditAs,
     protocol::output::RowBuffer,
     query::running::{QueryOptions, RunningQuery},
-    state::prepared_statement::PreparedStatement,
+    state::PreparedStatement,
     transaction::as_of::explain_missing_table,
 };
 

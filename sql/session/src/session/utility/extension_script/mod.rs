@@ -29,7 +29,7 @@ use system::object_address::identify;
 
 use self::error_place::ScriptText;
 use super::{command::SchemaStatement, statement::ClassifiedStatement};
-use crate::session::{Session, query::QueryOptions, state::portal::RunningStatement};
+use crate::session::{Session, query::QueryOptions, state::RunningStatement};
 
 pub(super) const CREATE_TAG: &str = "CREATE EXTENSION";
 const ALTER_TAG: &str = "ALTER EXTENSION";

@@ -25,7 +25,7 @@ use crate::{
     field::Field,
     session::{
         RowBatch, RowShape, Session, SessionView, TransactionAccess,
-        state::transaction::{FirstSnapshot, OpenTransaction},
+        state::{FirstSnapshot, OpenTransaction},
         transaction::snapshots,
     },
 };
