@@ -5,13 +5,13 @@
 //!
 //! | what runs | logged by |
 //! | --- | --- |
-//! | a portal's query or write, by key plan or in the executor | [`crate::Session::audit_portal`] |
-//! | any other query in the executor, such as one of a function | [`crate::Session::audit_query`] |
-//! | a function that no query names | [`crate::Session::audit_call`] |
-//! | a utility statement | [`crate::Session::run_audited_command`] |
-//! | COPY FROM | [`crate::Session::audit_copy_from`] |
-//! | a replication command | [`crate::Session::audit_replication_command`] |
-//! | the changes of a subscription | [`crate::Session::audit_applied_changes`] |
+//! | a portal's query or write, by key plan or in the executor | `Session::audit_portal` |
+//! | any other query in the executor, such as one of a function | `Session::audit_query` |
+//! | a function that no query names | `Session::audit_call` |
+//! | a utility statement | `Session::run_audited_command` |
+//! | COPY FROM | `Session::audit_copy_from` |
+//! | a replication command | `Session::audit_replication_command` |
+//! | the changes of a subscription | `Session::audit_applied_changes` |
 //!
 //! A retry or a failed speculation returns to an earlier [`AuditPosition`]. Lines that then come again in the same
 //! order are not written twice. So the log has all that any attempt has done, once.

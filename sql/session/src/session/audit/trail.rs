@@ -44,7 +44,7 @@ pub(super) struct CatalogChange {
     /// The catalog on which the first step has worked, under its locks.
     pub(super) before: Arc<CatalogSnapshot>,
     pub(super) after: Arc<CatalogSnapshot>,
-    /// As [`ExecutedCommand::written`].
+    /// As `ExecutedCommand::written`.
     pub(super) written: Vec<u32>,
 }
 

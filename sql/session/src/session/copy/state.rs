@@ -61,7 +61,7 @@ pub(crate) struct CopyInsert {
     /// The condition of COPY's WHERE clause, and the text of the statement.
     pub(super) where_clause: Option<(Node, String)>,
     pub(super) rows: RowStore,
-    /// The condition, if [`compile_condition`] can compile it.
+    /// The condition, if `compile_condition` can compile it.
     pub(super) compiled_condition: Option<Expression>,
     /// The number of received rows that are known to pass the condition.
     pub accepted_rows: u64,

@@ -28,7 +28,7 @@ use crate::{
     session::{
         Session,
         audit::AuditAs,
-        query::{QueryOptions, RunningQuery},
+        query::running::{QueryOptions, RunningQuery},
         transaction::savepoint::exception_block_savepoint_name,
     },
 };

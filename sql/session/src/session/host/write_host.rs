@@ -31,7 +31,7 @@ use crate::session::{
     TransactionAccess,
     audit::AuditAs,
     copy::staging::{finish_bulk_load, try_begin_bulk_load},
-    query::QueryOptions,
+    query::running::QueryOptions,
 };
 
 /// When a statement's functions run INSERTs, this many check uniqueness immediately. Later ones batch their checks for

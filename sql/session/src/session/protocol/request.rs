@@ -8,7 +8,7 @@ use table::spill::Reservation;
 use super::step::Step;
 use crate::session::{state::Portal, utility::ClassifiedStatement};
 
-/// The work that [`Session::next`] continues.
+/// The work that [`crate::Session::next`] continues.
 pub(crate) enum ClientRequestInProgress {
     Nothing,
     /// A portal of the extended protocol, and the remaining row limit of its Execute.

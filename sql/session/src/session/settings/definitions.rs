@@ -254,7 +254,7 @@ pub(super) const BUILTIN_SETTINGS: &[SettingDefinition] = &[
 /// of them.
 pub(super) const NO_EFFECT_SETTINGS: [&str; 3] = ["geqo", "jit", "synchronous_commit"];
 
-/// The names of the settings that show the session's [`SessionIdentity`]. Only [`Settings::switch_identity`] changes
+/// The names of the settings that show the session's roles. Only `Settings::switch_identity` changes
 /// them.
 pub(crate) const ROLE_SETTING: &str = "role";
 pub(crate) const SESSION_AUTHORIZATION_SETTING: &str = "session_authorization";

@@ -143,7 +143,7 @@ impl Portal {
         }
     }
 
-    /// Asks for the result as [`ResultForm::Batches`]. The binary format keeps values independent of settings.
+    /// Asks for the result as [`PortalResultDelivery::Batches`]. The binary format keeps values independent of settings.
     pub(crate) fn request_columnar_batches(&mut self) {
         self.result_form = PortalResultDelivery::Batches;
         self.formats = vec![Format::Binary];

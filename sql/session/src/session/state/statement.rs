@@ -22,7 +22,7 @@ pub(crate) struct StatementState {
     /// doubt, and so may lack a change.
     pub has_outdated_settings: bool,
     /// Whether the running statement has computed its write from a row read from a follower, which may be outdated
-    /// ([`Txn::get_speculative`]).
+    /// ([`kv::Txn::get_speculative`]).
     pub is_speculative: bool,
     /// The number of `nextval` calls in the client's current statement, including those in functions and triggers.
     pub nextval_calls: u64,
