@@ -1,4 +1,5 @@
-//! Golden scripts: `history/testscripts/*`. `UPDATE_GOLDENFILES=1 cargo test -p history` rewrites them.
+//! Golden scripts: `isolation_checker/testscripts/*`.
+//! `UPDATE_GOLDENFILES=1 cargo test -p isolation_checker` rewrites them.
 //!
 //! ```text
 //! ok|fail|unknown SESSION FROM-TO OPERATION…    adds a transaction

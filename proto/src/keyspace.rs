@@ -38,8 +38,6 @@ pub const NOTIFICATIONS_TABLE: u64 = 9;
 pub const PREFIX_LEN: usize = 12;
 /// Length of keyspace ‖ table.
 pub const TABLE_PREFIX_LEN: usize = 8;
-/// Length of a keyspace's number.
-pub const KEYSPACE_LEN: usize = 2;
 
 const TABLE_BITS: u32 = 48;
 

@@ -167,19 +167,7 @@ pub struct Effects {
     pub log_conflict: Option<LogConflict>,
 }
 
-impl Effects {
-    /// Returns whether there is no I/O to perform and no answer to deliver.
-    pub fn is_empty(&self) -> bool {
-        self.gone.is_empty()
-            && self.resolved.is_empty()
-            && self.replies.is_empty()
-            && self.sends.is_empty()
-            && self.log.is_none()
-            && self.apply.is_empty()
-            && !self.maintenance
-            && self.snapshots.is_empty()
-    }
-}
+impl Effects {}
 
 /// The result of a request that a caller made through `StoreHandle`.
 #[derive(Clone, Debug, PartialEq)]

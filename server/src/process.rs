@@ -36,7 +36,7 @@ use platform::{
     relay::Routes,
     tls::Tls,
 };
-use proto::{StoreId, wire::ClusterStatusResponse};
+use proto::StoreId;
 use raftstore::StoreConfig;
 use session::SqlNode;
 use sql_port::{ListenerConfig, Phase, SqlListener};
@@ -485,14 +485,6 @@ impl Server {
             return Err("no quorum: too few replicas answer for a region that this node has led");
         }
         Ok(())
-    }
-
-    /// Asks PD for the status of the cluster. Fails if this node has not joined a cluster yet.
-    pub async fn cluster_status(&self) -> Result<ClusterStatusResponse, String> {
-        match self.node.store() {
-            Some(_) => self.node.pd_client().cluster_status().await.map_err(|e| e.to_string()),
-            None => Err("this node has not found its cluster yet".into()),
-        }
     }
 
     /// Shuts down gracefully: ends sessions, transfers leaders away, then stops gRPC and the threads.

@@ -143,10 +143,6 @@ impl Inbox {
         (queue.request_count, queue.raft_message_count)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.queue.lock().events.is_empty()
-    }
-
     /// Discards the queued events and rejects all further ones.
     pub(crate) fn close(&self) {
         let mut queue = self.queue.lock();

@@ -293,11 +293,6 @@ impl StoreHandle {
         let _ = self.shared.inbox.push(Event::Resolve(ts, regions));
     }
 
-    /// Returns the highest timestamp at which [`StoreHandle::past_snapshot`] can read the local replica.
-    pub fn resolved(&self, region: RegionId) -> Option<Timestamp> {
-        self.shared.replicas.with_replica(region, |replica| replica.readable_and_announced_resolved_ts().0)?
-    }
-
     /// Replicates a batch of writes through Raft, and waits until it is applied on this store. After a
     /// `ProposeError::Region` error, the batch will never be applied on any replica.
     pub async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
@@ -523,11 +518,6 @@ impl StoreHandle {
         }
     }
 
-    /// Makes the region's replica start an election now. Does nothing in the first election timeout after a restart.
-    pub fn campaign(&self, region: RegionId) {
-        let _ = self.shared.inbox.push(Event::Campaign(region));
-    }
-
     /// Reports the number of free bytes on the disk. Call it several times a second.
     pub fn disk_free(&self, bytes: u64) {
         let _ = self.shared.inbox.push(Event::DiskFree(bytes));
@@ -612,11 +602,6 @@ impl StoreHandle {
     /// Sets the callback for when the inbox becomes non-empty. Only the first call has an effect.
     pub fn set_waker(&self, waker: impl Fn() + Send + Sync + 'static) {
         self.shared.inbox.set_waker(Arc::new(waker));
-    }
-
-    /// Returns whether the inbox is empty.
-    pub fn is_idle(&self) -> bool {
-        self.shared.inbox.is_empty()
     }
 
     /// Takes all queued events, for [`crate::StoreCore::turn`].

@@ -134,10 +134,4 @@ impl Lookups {
     pub fn found(&self) -> impl Iterator<Item = (&Lookup, u32)> {
         self.answers.iter().flat_map(|(lookup, rows)| rows.iter().map(move |(oid, _)| (lookup, *oid)))
     }
-
-    /// Returns the oids of the relations that were found, in any order and perhaps repeated.
-    pub fn relations(&self) -> impl Iterator<Item = u32> {
-        let is_relation = |lookup: &Lookup| matches!(lookup, Lookup::Relation(_) | Lookup::RelationNamed(..));
-        self.found().filter(move |(lookup, _)| is_relation(lookup)).map(|(_, oid)| oid)
-    }
 }

@@ -444,13 +444,6 @@ impl SqlError {
             format!("invalid input syntax for type {type_name}: \"{input}\""),
         )
     }
-    /// Builds PostgreSQL's out-of-range error for a value in text input (22003).
-    pub fn value_out_of_range(type_name: &str, input: &str) -> Self {
-        Self::new(
-            SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
-            format!("value \"{input}\" is out of range for type {type_name}"),
-        )
-    }
     /// Builds PostgreSQL's out-of-range error for a computed value (22003).
     pub fn out_of_range(type_name: &str) -> Self {
         Self::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("{type_name} out of range"))

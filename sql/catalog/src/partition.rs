@@ -186,11 +186,6 @@ impl CatalogSnapshot {
         Ok(Some(bound_text(&Runtime::for_analysis(session, &names.shared()), &level.key, level.bound_of(table)?)?))
     }
 
-    /// Returns the bound of a partition as `pg_get_expr` shows it under the search path `schemas`.
-    pub fn shown_partition_bound(&self, table: &TableDescriptor, schemas: &[String]) -> SqlResult<Option<String>> {
-        self.write_bound(table.id, self, &under_path(schemas))
-    }
-
     /// Returns the partition key of a table as `pg_get_partkeydef` shows it under the search path `schemas`.
     pub fn shown_partition_key(
         &self,

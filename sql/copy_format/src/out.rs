@@ -104,10 +104,6 @@ impl RowWriter {
             message_ends: Vec::new(),
         })
     }
-    /// How many columns a row has.
-    pub fn width(&self) -> usize {
-        self.types.len()
-    }
     /// Returns whether the output is in the binary format.
     pub fn is_binary(&self) -> bool {
         self.layout.kind == Kind::Binary

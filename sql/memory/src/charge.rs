@@ -12,24 +12,17 @@
 //! So the holder that grows is refused before its neighbours are, many small holders together are still bounded, and a
 //! refused session can still send the statement that frees its memory.
 
-use std::{
-    sync::{
-        Arc, LazyLock,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-    time::Duration,
+use std::sync::{
+    Arc, LazyLock,
+    atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
 use catalog::error::{SqlError, SqlResult};
-use kv::Clock;
 
 use super::{GroupMemory, METER, out_of_memory, process};
 
 /// A message or a session of at most this many bytes is small.
 pub(super) const SMALL_BYTES: usize = 1 << 20;
-/// How long [`MemoryCharge::resize`] waits for room, and how often it looks.
-const MAX_WAIT: Duration = Duration::from_secs(10);
-const POLL_PAUSE: Duration = Duration::from_millis(20);
 
 /// The sum of all charges of the process, in bytes.
 static CHARGED_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -117,19 +110,6 @@ impl MemoryCharge {
     pub fn leaves_room(&self, more: usize) -> bool {
         let bound = bound_on_node(&self.group).min(self.group.limit_bytes());
         self.group.charged_bytes().saturating_add(more) <= Priority::Large.part_of(bound) - bound / 16 * 2
-    }
-
-    /// Like [`Self::try_resize`], but waits up to 10 s for others to give memory back, if that can help.
-    pub async fn resize(&mut self, bytes: usize, clock: &dyn Clock) -> SqlResult<()> {
-        let mut waited = Duration::ZERO;
-        while let Err(shortage) = self.grow_to(bytes) {
-            if waited >= MAX_WAIT || !self.could_hold(bytes) {
-                return Err(shortage.refuse(&self.group));
-            }
-            clock.sleep(POLL_PAUSE).await;
-            waited += POLL_PAUSE;
-        }
-        Ok(())
     }
 
     /// Returns whether `bytes` would fit if no other charge existed.

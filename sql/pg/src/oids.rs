@@ -46,8 +46,6 @@ pub const C: u32 = 13;
 pub const SQL: u32 = 14;
 /// `pg_language.oid` of PL/pgSQL.
 pub const PLPGSQL: u32 = 13_708;
-/// `pg_rewrite.ev_type` of a view's ON SELECT rule.
-pub const VIEWS: u8 = b'1';
 
 /// The oids above [`FIRST_USER`] that the counter skips, in ascending order.
 pub const RESERVED: [Range<u32>; 2] = [SYSTEM_TYPES, FIRST_HELPER..END_OF_OWN];

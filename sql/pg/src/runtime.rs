@@ -238,13 +238,6 @@ impl<'a> Runtime<'a> {
         self
     }
 
-    /// Enables calls of user-defined functions.
-    #[must_use]
-    pub fn with_functions(mut self, functions: &'static dyn Functions) -> Self {
-        self.functions = Some(functions);
-        self
-    }
-
     /// Creates the runtime for the body of a user-defined function. `self` is the caller's runtime.
     pub fn for_body(&self, catalog: &Arc<dyn Catalog>, scope: &'a CallScope, routines: Rc<dyn Any>) -> Self {
         let mut body = Runtime::with_catalog(self.session_snapshot, Arc::clone(catalog)).into_current();

@@ -6,7 +6,7 @@
 use rupg_types::oid;
 
 use crate::{
-    catalog::{self, CoercionContext, builtin::OidCache},
+    catalog::{self, builtin::OidCache},
     extensions,
     functions::overrides,
     oids::is_user_defined,
@@ -83,17 +83,6 @@ pub fn called_functions(query: &Query) -> Vec<u32> {
         called.extend(new);
     });
     called
-}
-
-/// Returns whether a built-in assignment cast converts the type `from` to the type `to`.
-pub fn is_assignable(from: u32, to: u32) -> bool {
-    let from = base_type(from);
-    let to = base_type(to);
-    from == to || from == oid::UNKNOWN || builtin_cast(from, to, CoercionContext::Assignment).is_some() || {
-        let source = element_type(from);
-        let target = element_type(to);
-        source != 0 && target != 0 && is_assignable(source, target)
-    }
 }
 
 /// The declared type of a function's first argument.

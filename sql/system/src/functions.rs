@@ -227,10 +227,6 @@ impl FunctionCatalog {
         let comment_text = comment_text.or_else(|| user_objects::builtin_description(object, class, column));
         Ok(comment_text.map_or(Datum::Null, Datum::text))
     }
-    /// Creates the context in which the catalog functions read `snapshot`.
-    pub fn of(snapshot: &Arc<CatalogSnapshot>) -> Self {
-        FunctionCatalog(Arc::clone(snapshot))
-    }
 
     /// The schema of the session's temporary relations; empty while it has none.
     fn own_temp_schema(&self) -> &str {

@@ -19,14 +19,6 @@ impl PdClient {
         }
     }
 
-    /// Begins to finalize a rolling upgrade. Refused while a store is silent or runs the earlier release.
-    pub async fn finalize_upgrade(&self) -> Result<wire::ClusterVersion, PdError> {
-        match self.call(Body::FinalizeUpgrade(wire::FinalizeUpgradeRequest {}), self.deadline()).await? {
-            Out::FinalizeUpgrade(version) => Ok(version),
-            _ => Err(unexpected_response()),
-        }
-    }
-
     /// Confirms the present cluster time, so that data may expire by it after a jump of the clocks.
     pub async fn confirm_time(&self) -> Result<wire::ConfirmTimeResponse, PdError> {
         match self.call(Body::ConfirmTime(wire::ConfirmTimeRequest {}), self.deadline()).await? {

@@ -23,11 +23,6 @@ pub use self::{
     plain_text::{is_plain_text_warning, plain_text_warning},
 };
 
-/// Connects to the server that a connection string or URI names; see [`ConnectionString::connect`].
-pub async fn connect(conninfo: &str) -> anyhow::Result<Client> {
-    ConnectionString::parse(conninfo)?.connect().await
-}
-
 /// Returns whether a connection without TLS may succeed after this failure of one with TLS.
 fn can_retry_without_tls(error: &tokio_postgres::Error) -> bool {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());

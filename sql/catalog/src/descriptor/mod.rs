@@ -337,17 +337,6 @@ impl ExpressionIndex {
             && self.keys.iter().zip(&other.keys).all(|(a, b)| a.column_type == b.column_type && same(&a.expr, &b.expr))
             && self.predicate.iter().zip(&other.predicate).all(|(a, b)| same(a, b))
     }
-
-    /// Returns the CREATE INDEX statement with the current names, since the stored definition may predate a rename.
-    pub fn statement(&self, table: &TableDescriptor) -> String {
-        let method_and_keys =
-            self.definition.split_once(" USING ").map_or("btree ()", |(_, method_and_keys)| method_and_keys);
-        let schema = quoted(&table.schema);
-        let relation = quoted(&table.name);
-        let name = quoted(&self.name);
-        let unique = if self.unique { "UNIQUE " } else { "" };
-        format!("CREATE {unique}INDEX {name} ON {schema}.{relation} USING {method_and_keys}")
-    }
 }
 
 /// One key of an `ExpressionIndex`: its SQL expression, type and sort order.
@@ -388,11 +377,6 @@ pub struct IndexColumn {
 }
 
 impl TableDescriptor {
-    /// Returns the type names of the columns that have an object identifier type, such as `regclass`.
-    pub fn named_types(&self) -> impl Iterator<Item = &str> {
-        let types = self.columns.iter().map(|column| column.column_type.pg_type);
-        types.filter(|pg_type| pg_type.is_named()).map(|pg_type| -> &str { pg_type.sql_name() })
-    }
     /// Creates version 1 of a table in `public`, without constraints or indexes. `key` holds the positions of the key
     /// columns, and the storage id equals `id`.
     pub fn new(id: u32, name: impl Into<String>, columns: Vec<ColumnDescriptor>, key: Vec<usize>) -> TableDescriptor {

@@ -106,15 +106,6 @@ pub(super) fn try_format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettin
     Ok(())
 }
 
-/// Appends the text form of a datum that has its own `Datum` variant, using its type's output function.
-pub fn output(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut String) {
-    let oid = column_type.pg_type.oid();
-    let text = values::value(datum, column_type)
-        .and_then(|value| Ok(shielded(|| pg::io::output(oid, &value, &session_snapshot(settings)))?));
-    debug_assert!(text.is_ok());
-    out.push_str(&text.ok().flatten().unwrap_or_default());
-}
-
 /// Coerces a value to the type modifier of `to`, a type without its own `Datum` variant. Formats the value as text, and
 /// parses that text with the modifier.
 pub fn fit(datum: Datum, to: ColumnType) -> SqlResult<Datum> {

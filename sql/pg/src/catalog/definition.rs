@@ -155,11 +155,6 @@ impl Definition {
         self.rows.retain(|row| R::of(row).is_none_or(|row| keep(row)));
     }
 
-    /// Returns the comment on a row or column.
-    pub fn comment(&self, subject: Address) -> Option<&str> {
-        self.all::<Comment>().find(|comment| comment.subject == subject).map(|comment| comment.text.as_str())
-    }
-
     /// Sets or removes the comment on a row or column.
     pub fn set_comment(&mut self, subject: Address, text: Option<&str>) {
         self.retain::<Comment>(|comment| comment.subject != subject);

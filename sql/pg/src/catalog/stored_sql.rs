@@ -81,11 +81,6 @@ impl StoredSql {
         &self.0.path
     }
 
-    /// Returns the object ids in the text's [markers](aliases::marker).
-    pub fn markers(&self) -> &[u32] {
-        &self.0.markers
-    }
-
     /// Returns the search path for analysis, in the form of `SessionSnapshot::schemas`: the alias schemas of the
     /// markers, which come before `pg_catalog`, and then [`StoredSql::path`].
     pub fn schemas(&self) -> Vec<String> {

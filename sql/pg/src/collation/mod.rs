@@ -121,11 +121,6 @@ impl Collation {
         }
         Collator::new(&CollationDefinition::new(LocaleProvider::Builtin, "C.UTF-8")).map(Some)
     }
-
-    /// Returns false if texts with different bytes may be equal.
-    pub fn is_deterministic(self) -> bool {
-        self.collator.is_none_or(Collator::is_deterministic)
-    }
 }
 
 impl Collator {

@@ -2,7 +2,7 @@
 
 use std::{any::Any, collections::BTreeSet, sync::Arc};
 
-use super::{Expr, ExprKind, JsonTable, Query, Var};
+use super::{Expr, ExprKind, Query, Var};
 
 /// An entry of a range table: a source of rows.
 ///
@@ -51,12 +51,6 @@ impl Relation {
     pub fn column_name(&self, at: usize) -> Option<&str> {
         let alias = self.alias.as_ref().and_then(|names| names.get(at));
         alias.or(self.columns.get(at).map(|column| &column.name)).map(String::as_str)
-    }
-
-    /// Returns the call if the relation is JSON_TABLE.
-    pub fn json_table(&self) -> Option<&JsonTable> {
-        let (call, _) = self.function.as_ref()?.calls.first()?;
-        if let ExprKind::JsonTable(table) = &call.kind { Some(table) } else { None }
     }
 }
 

@@ -183,30 +183,12 @@ impl ParsedStatement {
         matches!(self.node, Node::CallStmt(_))
     }
 
-    /// Returns true if this DDL statement affects only the object that it names. It returns false for a rename, for
-    /// example, which can also change the definitions of dependent objects.
-    pub fn stands_alone(&self) -> bool {
-        match &self.node {
-            // CREATE OR REPLACE VIEW may add columns, and so affects other views that select `*` from this one.
-            Node::ViewStmt(view) => !view.replace,
-            Node::AlterEnumStmt(alter) => alter.oldVal.is_none(),
-            Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_) | Node::AlterTableStmt(_) => false,
-            _ => true,
-        }
-    }
-
     /// Returns whether the statement is a RENAME (of an object or a part of one) or SET SCHEMA.
     pub fn renames(&self) -> bool {
         match &self.node {
             Node::AlterEnumStmt(alter) => alter.oldVal.is_some(),
             other => matches!(other, Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_)),
         }
-    }
-
-    /// Returns the new label of ALTER TYPE … ADD VALUE.
-    pub fn added_label(&self) -> Option<&str> {
-        let Node::AlterEnumStmt(alter) = &self.node else { return None };
-        alter.newVal.as_deref().filter(|_| alter.oldVal.is_none())
     }
 
     /// Returns whether the statement is CREATE OR REPLACE.
@@ -228,21 +210,6 @@ impl ParsedStatement {
             Node::RuleStmt(create) => create.relation.as_deref().map(table_name),
             _ => None,
         }
-    }
-
-    /// Returns true for ALTER OPERATOR … SET with options.
-    pub fn alters_operator(&self) -> bool {
-        matches!(&self.node, Node::AlterOperatorStmt(_))
-    }
-
-    /// Returns true for a CREATE STATISTICS without a name.
-    pub fn creates_unnamed_statistics(&self) -> bool {
-        matches!(&self.node, Node::CreateStatsStmt(create) if create.defnames.is_empty())
-    }
-
-    /// Returns true for the CREATE of a row-level trigger with a transition table.
-    pub fn has_row_transition_table(&self) -> bool {
-        matches!(&self.node, Node::CreateTrigStmt(create) if create.row && !create.transitionRels.is_empty())
     }
 
     /// The relation that CREATE OR REPLACE VIEW or an ALTER names.

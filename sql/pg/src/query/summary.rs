@@ -58,11 +58,6 @@ impl Statement {
         targets.iter().filter(|target| !target.junk).map(column).collect()
     }
 
-    /// Returns the type oids of the statement's result columns.
-    pub fn types(&self) -> impl Iterator<Item = u32> {
-        self.columns().into_iter().map(|column| column.oid)
-    }
-
     /// Returns the oids of the relations that the statement reads or writes.
     pub fn relations(&self) -> BTreeSet<u32> {
         let mut found = BTreeSet::new();

@@ -7,10 +7,6 @@ use proto::KeyRange;
 use crate::codec::key::KeyColumn;
 pub use crate::codec::key::prefix_end;
 
-/// Maximum number of points or ranges in the cross product of IN lists. A list that would exceed it is not used as a
-/// bound.
-pub const MAX_SPANS: usize = 1024;
-
 /// The keys that a scan reads: either single keys or key ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spans {

@@ -29,11 +29,6 @@ impl RecordCursor {
     pub fn at(index: usize) -> Self {
         RecordCursor(index)
     }
-
-    /// The index of the next record.
-    pub fn index(self) -> usize {
-        self.0
-    }
 }
 
 #[derive(Debug)]

@@ -19,12 +19,6 @@ impl RowStore {
         RowStore(RecordStore::new(space))
     }
 
-    /// Creates an empty row buffer that always writes its full blocks to a temporary file, like
-    /// [`RecordStore::on_disk`].
-    pub fn on_disk(space: &SpillSpace) -> Self {
-        RowStore(RecordStore::on_disk(space))
-    }
-
     /// Appends a row, which may have any number of values.
     pub fn push<'a>(&mut self, row: impl IntoIterator<Item = &'a Value>) -> SqlResult<()> {
         self.0.push_with(|out| row.into_iter().for_each(|value| serialize(value, out)))
@@ -48,11 +42,6 @@ impl RowStore {
     /// Whether the store has no rows.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-
-    /// Returns the size of the temporary file in bytes, or 0 if all rows still fit into memory.
-    pub fn spilled_bytes(&self) -> u64 {
-        self.0.spilled_bytes()
     }
 
     /// Removes all rows. Existing cursors become invalid.

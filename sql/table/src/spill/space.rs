@@ -17,7 +17,7 @@ use super::{
     driver::{FileDriver, TemporaryFile},
 };
 use crate::counters::{Counter, Counters};
-use memory::{KeptMemory, MemoryCharge, OperatorMemory, SessionMemory};
+use memory::{KeptMemory, OperatorMemory, SessionMemory};
 
 /// The memory, in bytes, that each query operator may use without reserving it from the shared pool. So an operator can
 /// always make progress, and a short statement never touches the pool. Reservations also grow in steps of this size.
@@ -184,11 +184,6 @@ impl SpillSpace {
     #[must_use]
     pub fn for_session(&self, counters: Arc<Counters>, database: u32, quota: Arc<SessionQuota>) -> Self {
         SpillSpace(Arc::clone(&self.0), Some(Arc::new(SpaceUser { counters, database, quota })))
-    }
-
-    /// Returns an empty charge of the session's resource group, for memory that cannot spill.
-    pub fn memory_charge(&self) -> MemoryCharge {
-        self.session_memory().map_or_else(MemoryCharge::default, SessionMemory::charge)
     }
 
     fn quota(&self) -> Option<&SessionQuota> {

@@ -110,11 +110,6 @@ pub fn named(name: &str) -> Option<&'static Extension> {
     ALL.iter().find(|extension| extension.name == name)
 }
 
-/// Returns whether an extension has a base type of this name. Its other types are domains.
-pub fn is_base_type(name: &str) -> bool {
-    ALL.iter().flat_map(|extension| extension.types).any(|base| base.name == name)
-}
-
 /// Returns the `pg_am.oid` of an extension's index access method.
 pub fn access_method(name: &str) -> Option<u32> {
     ALL.iter().flat_map(|extension| extension.methods).find(|(candidate, _)| *candidate == name).map(|(_, oid)| *oid)
@@ -297,11 +292,6 @@ impl Statement {
             _ => return Ok(None),
         }))
     }
-}
-
-/// Returns the extension whose C library has this name, such as `$libdir/hstore`.
-pub fn by_library(library: &str) -> Option<&'static Extension> {
-    named(library.strip_prefix("$libdir/")?)
 }
 
 /// Returns whether the function is an extension's C function, implemented in Rust here.

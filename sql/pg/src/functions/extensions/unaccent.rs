@@ -10,7 +10,7 @@ use rupg_common::Result;
 use rupg_types::Value;
 use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 
-use super::{Extension, invalid_parameter_error, text_argument};
+use super::{Extension, text_argument};
 use crate::{
     catalog::{self, TextSearchDictionary},
     interrupt,
@@ -66,20 +66,6 @@ pub const OPTIONS: &str = "rules = 'unaccent'";
 /// Returns whether a dictionary has the template `unaccent`, which is the only one that is not built in.
 pub fn is_unaccent_dictionary(dictionary: &TextSearchDictionary) -> bool {
     is_user_defined(dictionary.template)
-}
-
-/// Validates the options of a new dictionary, and returns their stored form. Fails with 22023 for a missing or unknown
-/// option, and with 0A000 for a rules file other than the standard one.
-pub fn check_options(options: &[(&str, String)]) -> Result<&'static str> {
-    match options {
-        _ if let Some((name, _)) = options.iter().find(|(name, _)| *name != "rules") => {
-            Err(invalid_parameter_error(format!("unrecognized Unaccent parameter: \"{name}\"")))
-        }
-        [] => Err(invalid_parameter_error("missing Rules parameter")),
-        [(_, file)] if file == "unaccent" => Ok(OPTIONS),
-        [_] => Err(not_yet("a file of unaccent rules")),
-        _ => Err(invalid_parameter_error("multiple Rules parameters")),
-    }
 }
 
 /// Runs `unaccent(text)` with `rules`, or `unaccent(regdictionary, text)` with those of the dictionary.
