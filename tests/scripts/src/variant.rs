@@ -3,7 +3,8 @@
 /// The variable that names the variant of a run.
 pub const VARIABLE: &str = "FLAREDB_SCRIPT_VARIANT";
 /// The scripts that each run of the tests also runs on the other variants. `.ci/daily` does so with all scripts.
-pub const SAMPLE: [&str; 3] = ["slt::pg_keys", "slt::pg_foreign_keys", "schedules::row_locks"];
+pub const SAMPLE: [&str; 4] =
+    ["slt::pg_keys", "slt::pg_foreign_keys", "psql::types::stored_enums", "schedules::row_locks"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Variant {

@@ -35,6 +35,8 @@ struct Column {
     is_opaque: bool,
     /// Whether the column is decoded from the key instead of the value.
     in_key: bool,
+    /// Whether the column is part of the primary key, and so never NULL.
+    is_key: bool,
     /// The column's value in rows that have no field for it: NULL, or the default at the time of ADD COLUMN.
     missing_value: Datum,
 }
@@ -137,14 +139,15 @@ impl TableCodec {
     /// Creates the codec of a table.
     pub fn new(table: &TableDescriptor) -> Self {
         let column = |(at, column): (usize, &catalog::ColumnDescriptor)| {
-            let in_key = table.key.contains(&at) && is_decodable_from_key(column);
+            let is_key = table.key.contains(&at);
+            let in_key = is_key && is_decodable_from_key(column);
             let scale = column.column_type.precision_scale().map(|(_, scale)| scale);
             let column_type = column.column_type;
             let opaque = column.column_type.is_opaque();
             let missing = column.missing.as_ref().map_or(Ok(Datum::Null), |row| value_of(row, column_type));
             debug_assert!(missing.is_ok(), "it was written by the same codec");
             let missing = missing.unwrap_or_default();
-            Column { id: column.id, column_type, scale, is_opaque: opaque, in_key, missing_value: missing }
+            Column { id: column.id, column_type, scale, is_opaque: opaque, in_key, is_key, missing_value: missing }
         };
         let columns: Vec<Column> = table.columns.iter().enumerate().map(column).collect();
 
@@ -377,6 +380,10 @@ impl TableCodec {
             match field.filter(|(id, _)| *id == column.id) {
                 _ if !is_wanted(at) => {}
                 Some((_, payload)) => put(at, Cell::Field(payload))?,
+                // Only the catalog tells that a key holds all of a user-defined value, and a store has no catalog.
+                None if column.is_key => {
+                    self.decode_key_columns(key, |other| other == at, |at, datum| put(at, Cell::Datum(datum)))?;
+                }
                 None if column.missing_value.is_null() => {}
                 None => put(at, Cell::Datum(column.missing_value.clone()))?,
             }
