@@ -8,13 +8,15 @@ use sqllogictest::{
 };
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use crate::engine::Database;
+use crate::{engine::Database, variant};
 
 /// Runs all records of `file`, continuing after failures, and returns the answers that differ.
 pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
     let engine = database.engine().name();
     let mut runner = Runner::new(|| async { Ok(Server { client: database.connect(0).await, engine }) });
     runner.add_label(engine);
+    // A record that tests a plan, not an answer, may say `skipif no-replicas`.
+    runner.add_label(&std::env::var(variant::VARIABLE).unwrap_or_default());
 
     let mut differences = Vec::new();
     if database.engine().updates_files() {
