@@ -35,6 +35,7 @@
 //! - A client that waits for another transaction's lock asks again only after a write, a fault or a wait.
 
 mod drivers;
+mod executor;
 mod known_bugs;
 mod program;
 mod run;

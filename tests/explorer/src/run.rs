@@ -2,12 +2,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures::{
-    channel::oneshot,
-    executor::LocalPool,
-    future::poll_fn,
-    task::{Spawn as _, SpawnExt},
-};
+use futures::{channel::oneshot, future::poll_fn};
 use isolation_checker::{Guarantee, Outcome, Transaction, Verdict};
 use kv::{Client, ClientConfig, Reply, Service, planted::PlantedSlot};
 use parking_lot::Mutex;
@@ -21,6 +16,7 @@ use raftstore::engine::memory::MemoryEngine;
 use crate::{
     Scenario,
     drivers::{Host, Network, Replicas, SharedWorld},
+    executor::Executor,
     program::{Action, Mode, Program, Record, Session, create_rows},
     step::{Fault, LEASE_TIME, Step, TIMEOUT},
     world::{Actor, ClientId, Content, Message, ROWS, STORES, Timer, World, index_of},
@@ -49,7 +45,7 @@ pub struct Run {
     scenario: &'static Scenario,
     plant: PlantedSlot,
     world: SharedWorld,
-    tasks: LocalPool,
+    tasks: Executor,
     stores: [Store; 2],
     participants: Vec<Participant>,
     step_count: u64,
@@ -66,7 +62,7 @@ impl Run {
             Store { replicas, service }
         });
         let mut run =
-            Run { scenario, plant, world, tasks: LocalPool::new(), stores, participants: Vec::new(), step_count: 0 };
+            Run { scenario, plant, world, tasks: Executor::default(), stores, participants: Vec::new(), step_count: 0 };
 
         let founder = run.connect(scenario.programs.len(), None);
         run.spawn(async move { create_rows(&founder).await.expect("the rows are created without faults") });
@@ -336,19 +332,19 @@ impl Run {
         }
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawner().spawn(task).expect("the pool is alive");
+    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(Box::pin(task));
     }
 
     fn run_tasks(&mut self) {
         loop {
-            self.tasks.run_until_stalled();
+            self.tasks.run_until_idle();
             let new_tasks = std::mem::take(&mut self.world.lock().new_tasks);
             if new_tasks.is_empty() {
                 return;
             }
             for task in new_tasks {
-                self.tasks.spawner().spawn_obj(task.into()).expect("the pool is alive");
+                self.tasks.spawn(task);
             }
         }
     }
@@ -396,7 +392,7 @@ impl Run {
 impl Drop for Run {
     /// Tasks hold the world, which holds the tasks that have not started. Dropping a task may start another.
     fn drop(&mut self) {
-        self.tasks = LocalPool::new();
+        self.tasks = Executor::default();
         loop {
             let tasks = std::mem::take(&mut self.world.lock().new_tasks);
             if tasks.is_empty() {
