@@ -174,7 +174,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("scripts", &["proto", "catalog", "gateway", "server", "tests"]),
     ("sim", &["proto", "raftstore", "kv", "pd", "node", "catalog", "table", "gateway", "session", "isolation_checker"]),
-    ("tests", &["proto", "raftstore", "kv", "pd", "node", "isolation_checker", "platform", "sim"]),
+    ("explorer", &["proto", "raftstore", "kv", "isolation_checker"]),
+    ("tests", &["proto", "raftstore", "kv", "pd", "node", "isolation_checker", "platform", "sim", "explorer"]),
 ];
 
 /// External crates that only the listed crates may link, with the reason.
@@ -371,6 +372,7 @@ fn the_simulator_has_sql_on_demand() {
     };
     assert_eq!(dependency("session", "columnar")["kind"], "dev", "the simulator does not link DataFusion");
     assert_eq!(dependency("sim", "session")["optional"], true, "sim links session only with its feature `sql`");
+    assert_eq!(dependency("tests", "explorer")["features"][0], "planted-bugs", "the explorer's tests plant bugs");
     let features = dependency("tests", "sim")["features"].clone();
     assert!(
         features.as_array().is_some_and(|features| features == &["sql", "planted-bugs"]),

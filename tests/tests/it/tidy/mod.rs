@@ -3,6 +3,7 @@
 //! Each rule collects all of its violations, so that one run reports them all.
 
 mod arrows;
+mod circles;
 mod documents;
 mod features;
 mod paths;
