@@ -52,6 +52,8 @@ pub enum Planted {
     /// Injected client bug: a write under a row lock is not checked against what was committed since the lock was
     /// granted.
     TrustRowLocks,
+    /// Injected client bug: a written row's lock is not verified, although a later read may rely on it.
+    UnguardedReadUnderLock,
     /// Injected client bug: a key that was inserted without a lock can be deleted although it has a committed row.
     TrustUnlockedInsert,
     /// Injected client bug: a serializable transaction commits without validating its reads.

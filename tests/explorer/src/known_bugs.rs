@@ -27,6 +27,7 @@ pub const KNOWN_BUGS: &[KnownBug] = &[
     shows("async_commit", Planted::IgnoreLocks),
     shows("two_phases", Planted::ShowUndecidedCommit),
     shows("row_locks", Planted::TrustRowLocks),
+    shows("lock_lease", Planted::UnguardedReadUnderLock),
     shows("lock_lease", Planted::SkipGracePeriod),
     shows("lock_check", Planted::TrustLostRowLocks),
     shows("serializable", Planted::SkipValidation),

@@ -384,7 +384,8 @@ impl<'a> RowLockGuard<'a> {
     }
 
     /// Prepares the mutations of locked rows for the prewrite. Each will conflict only with versions newer than the one
-    /// seen under its lock (`seen_ts`). For rows in `guarded_keys`, the prewrite will also verify the lock (`guard`).
+    /// seen under its lock (`seen_ts`). The prewrite will also verify the lock (`guard`) of a row in `guarded_keys`,
+    /// and a lock on which a read may rely.
     ///
     /// Returns the mutations, and the locks of the unwritten rows, which the commit must verify separately.
     fn attach_lock_checks_to_mutations(
@@ -399,7 +400,7 @@ impl<'a> RowLockGuard<'a> {
                 // a `seen_ts` of zero as "use `start_ts`".
                 mutation.seen_ts = if trusts_locks { u64::MAX } else { seen_ts.0.max(1) };
             }
-            if guarded_keys.contains(&mutation.key) {
+            if guarded_keys.contains(&mutation.key) || self.txn.does_lock_protect_read(&self.locks, &mutation.key) {
                 let scope = self.locks.lock_to_verify(&mutation.key).grant_region_and_term;
                 mutation.guard = Some(scope.map(RowLockPlace::from).unwrap_or_default());
             }

@@ -220,6 +220,13 @@ impl HeldRowLocks {
         self.locks_by_key.values().filter_map(|row| row.row_commit_ts_when_locked).max().unwrap_or(Timestamp::ZERO)
     }
 
+    /// Returns whether one of the first `count` lock requests has locked `key`.
+    pub(crate) fn is_among_first_requests(&self, key: &[u8], count: usize) -> bool {
+        self.locks_by_key
+            .get(key)
+            .is_some_and(|row| row.grant_region_and_term.is_some() && row.first_request_number < count)
+    }
+
     /// Returns the number of lock requests so far. Pass it to [`HeldRowLocks::take_locks_requested_since`] to get the
     /// locks requested after this point.
     pub(crate) fn request_count(&self) -> usize {

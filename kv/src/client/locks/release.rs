@@ -19,6 +19,7 @@ use crate::{
 impl Txn {
     /// Releases the locks on `keys`, for rows that turned out not to be needed. Locks taken before `place` stay held.
     pub fn unlock_rows(&self, keys: &[Bytes], place: LockPlace) {
+        self.record_read_under_locks();
         let released = {
             let mut state = self.inner.state.lock();
             // A speculative statement cannot give up single locks, so it is marked as failed, and will run again.
@@ -43,6 +44,7 @@ impl Txn {
 
     /// Releases the locks of `keys`, and waits until the stores have done so or failed to answer.
     pub async fn give_up_rows(&self, keys: &[Bytes]) {
+        self.record_read_under_locks();
         let Ok(released) = self.state().map(|mut state| state.locks.take_keys_requested_since(keys, 0)) else { return };
         self.client().release_row_locks_and_wait(self.start_ts(), released).await;
     }

@@ -182,6 +182,11 @@ impl Txn {
                 rows.append(&mut self.lock_and_read_rows(keys, lock, snapshot).await?);
                 self.shrink_row_lock_memory().await?;
             }
+
+            // An absent row gets no lock, so its absence is a plain read.
+            if !lock.absent && rows.iter().any(|row| row.value.is_none()) {
+                self.record_read_under_locks();
+            }
             Ok(rows)
         })
     }

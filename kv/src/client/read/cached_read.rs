@@ -34,7 +34,7 @@ impl Txn {
             match state.lookup_own_write(key, self.visible_write_generation()) {
                 BufferLookup::Value(own_value) => *value = Some(own_value),
                 BufferLookup::Gone => *value = None,
-                BufferLookup::Unknown => {}
+                BufferLookup::Unknown => self.record_read_under_locks(),
             }
         }
         Some(values)
@@ -54,6 +54,7 @@ impl Txn {
         let cached_page = client.inner.rpc.scan_cached(read, span, options.limit, options.reverse);
         let (rows, rest) = client.shortcuts().record_outcome(Shortcut::CachedRead, cached_page)?;
 
+        self.record_read_under_locks();
         let mut page = SpanPage { rows, rest };
         self.merge_writes_and_record_read(&mut state, span, options, &mut page).ok()?;
         Some(page)

@@ -33,6 +33,7 @@ impl Txn {
             BufferLookup::Value(value) => Ok(Some(value)),
             BufferLookup::Gone => Ok(None),
             BufferLookup::Unknown => {
+                self.record_read_under_locks();
                 let read_ts = self.read_ts().await?;
                 self.round_trip_counting_client()
                     .read_at(Bytes::copy_from_slice(key), self.point_read_options(read_ts))
@@ -47,6 +48,7 @@ impl Txn {
         match self.own(key) {
             Some(value) => Ok(value),
             None if self.read_ts_taken().is_none() && !self.has_spilled() => {
+                self.record_read_under_locks();
                 self.round_trip_counting_client().read_latest(key, self.usable_index_lookup()).await
             }
             None => self.get(key).await,
@@ -75,6 +77,7 @@ impl Txn {
         let pairs = if requested_keys.is_empty() {
             Vec::new()
         } else {
+            self.record_read_under_locks();
             self.round_trip_counting_client()
                 .read_many(requested_keys, self.point_read_options(self.read_ts().await?))
                 .await?

@@ -426,6 +426,7 @@ fn split_into_scanned_and_remaining(
 impl Txn {
     /// Starts a scan of the snapshot, merged with the transaction's writes so far.
     pub fn scan(&self, options: ScanOptions) -> Scan {
+        self.record_read_under_locks();
         let (own_writes, is_serializable, mark) = {
             let state = self.inner.state.lock();
             let own_writes = state.own_writes_in(&options.range, self.visible_write_generation());
@@ -454,6 +455,7 @@ impl Txn {
     /// Prepares for another node to scan `range` at [`Txn::read_ts`]: takes the snapshot, and adds `range` to a
     /// serializable transaction's read set. That node sees none of this transaction's writes.
     pub async fn delegate_scan(&self, range: &KeyRange) -> Result<(), Error> {
+        self.record_read_under_locks();
         self.inner.record_range_read(range, self.read_ts().await?)
     }
 

@@ -86,6 +86,7 @@ impl Txn {
     ///
     /// A serializable transaction adds the scanned ranges to its read set.
     pub async fn scan_spans(&self, spans: &[KeyRange], options: SpanOptions) -> Result<Vec<SpanPage>, Error> {
+        self.record_read_under_locks();
         let mut read_options = self.point_read_options(self.read_ts().await?);
         // Always ask the stores to include this transaction's uncommitted writes. Even if it has sent none yet, it may
         // do so while the request is in flight.

@@ -55,6 +55,8 @@ pub struct Txn {
     pub(crate) sees_all_own_writes: bool,
     /// See [`Txn::is_speculating`].
     pub(crate) is_speculating: bool,
+    /// The number of the transaction's lock requests that precede this handle's snapshot.
+    pub(crate) locks_before_snapshot: u32,
     /// Counts the read and row lock requests sent through this handle, for EXPLAIN ANALYZE.
     pub(crate) round_trips: Option<RoundTrips>,
     /// If set, reads use this timestamp instead of the transaction's snapshot. Needed for bulk-loaded keys.

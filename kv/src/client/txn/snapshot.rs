@@ -5,7 +5,11 @@ use std::sync::{Arc, atomic::Ordering};
 use proto::{KeyRange, Timestamp};
 
 use super::{read_ts::LazyReadTs, substitute::SubstituteSnapshot};
-use crate::{Error, Txn, client::speculation::run::NEWEST_TS};
+use crate::{
+    Error, Txn,
+    client::{locks::held_locks::HeldRowLocks, speculation::run::NEWEST_TS},
+    planted::Planted,
+};
 
 impl Txn {
     /// The timestamp of this handle's snapshot.
@@ -50,7 +54,8 @@ impl Txn {
     /// must protect them.
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
-        let snapshot = match &mut self.inner.state.lock().speculative_statement_log {
+        let mut state = self.inner.state.lock();
+        let snapshot = match &mut state.speculative_statement_log {
             // A speculative statement reads the newest versions, without a timestamp. Its validation has to know
             // whether those reads follow a lock.
             Some(log) => {
@@ -61,7 +66,27 @@ impl Txn {
             None => LazyReadTs::deferred(),
         };
         let is_speculating = snapshot.known_ts() == Some(NEWEST_TS);
-        Txn { snapshot, is_speculating, read_barrier: None, ..self.clone() }
+        let locks_before_snapshot = state.locks.request_count().try_into().unwrap_or(u32::MAX);
+        Txn { snapshot, is_speculating, locks_before_snapshot, read_barrier: None, ..self.clone() }
+    }
+
+    /// Notes that this handle has read what the transaction neither writes nor keeps locked. Every such read calls it.
+    ///
+    /// The caller may rely on the row locks from before the snapshot to keep that data as it is: it locks a parent,
+    /// sees that it has no children, and closes it. If such a lock is lost, another owner can add a child and leave no
+    /// version in the parent. So the commit must prove these locks, even of the rows that it writes.
+    pub(crate) fn record_read_under_locks(&self) {
+        if self.locks_before_snapshot > 0 {
+            self.inner.locks_before_reads.fetch_max(self.locks_before_snapshot, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether a read may rely on the lock of `key`, which is among `locks`.
+    pub(crate) fn does_lock_protect_read(&self, locks: &HeldRowLocks, key: &[u8]) -> bool {
+        let count = self.inner.locks_before_reads.load(Ordering::Relaxed);
+        count > 0
+            && locks.is_among_first_requests(key, count as usize)
+            && !self.client().has_planted_bug(Planted::UnguardedReadUnderLock)
     }
 
     /// Returns whether this handle has a snapshot from [`SubstituteSnapshot::for_private_keys`].

@@ -251,7 +251,8 @@ impl Txn {
             *seen_ts = if trusts_locks { u64::MAX } else { commit_ts_at_lock.0.max(1) };
             spilled.max_locked_row_commit_ts = spilled.max_locked_row_commit_ts.max(commit_ts_at_lock);
             locked_keys.push((key.clone(), *allows_key_share));
-            if state.keys_needing_lock_check.remove(key) || state.verifies_locks_on_spill {
+            let is_guarded = state.keys_needing_lock_check.remove(key) || state.verifies_locks_on_spill;
+            if is_guarded || self.does_lock_protect_read(&state.locks, key) {
                 locks_to_verify.push(state.locks.lock_to_verify(key));
             }
         }
