@@ -16,6 +16,7 @@ mod launcher;
 mod limits;
 mod liveness;
 mod loads;
+mod lost_locks;
 mod migration;
 mod object_oids;
 mod oids;

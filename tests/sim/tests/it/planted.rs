@@ -5,7 +5,8 @@
 //! Each test first tries the seed that last found its bug. Most changes of the nodes' behaviour change what a seed does,
 //! and the test then searches, which only takes longer. `FLAREDB_RECORD_SEEDS=1` records the seeds that it finds.
 //!
-//! These bugs need a timing that few seeds hit, so they are tested elsewhere:
+//! The explorer finds the bugs in `tests/explorer/src/known_bugs.rs` without a seed. These bugs need a timing that few
+//! seeds hit, so they are tested elsewhere too:
 //! - `SkipMinCommitTsPush` in `kv`'s test `local::spill`
 //! - `SkipGracePeriod` and `CommitPastLockLease` in `kv`'s test `local::shared_keys`
 //! - `CheckLocksBeforeTimestamp`, `TrustUnlockedInsert` and `ShowUndecidedCommit` in `kv`'s test `local::row_locks`
@@ -222,23 +223,8 @@ fn a_commit_below_what_pd_has_issued_is_found() {
 }
 
 #[test]
-fn skipping_max_ts_is_found() {
-    must_be_found(Kind::Bank, 20, Bug::Kv(Kv::SkipMaxTs));
-}
-
-#[test]
 fn dropping_a_secondarys_commit_is_found() {
     must_be_found(Kind::Bank, 20, Bug::Kv(Kv::DropSecondaryCommit));
-}
-
-#[test]
-fn asking_the_primary_of_an_async_commit_alone_is_found() {
-    must_be_found(Kind::Bank, 60, Bug::Kv(Kv::CheckOnlyPrimary));
-}
-
-#[test]
-fn letting_a_late_lock_of_an_async_commit_in_is_found() {
-    must_be_found(Kind::Bank, 60, Bug::Kv(Kv::LateSecondary));
 }
 
 #[test]
@@ -399,11 +385,6 @@ mod gateways {
         must_be_found_by(Kind::Branch, 5, Bug::Kv(Kv::LockWithoutFill), |reason| {
             reason.contains("wrong result in branch") || reason.contains("foreign key")
         });
-    }
-
-    #[test]
-    fn trusting_a_followers_row_is_found() {
-        must_be_found(Kind::SqlBank, 20, Bug::Kv(Kv::TrustSpeculativeRead));
     }
 
     #[test]
