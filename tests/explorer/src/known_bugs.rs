@@ -15,17 +15,17 @@ const fn shows(scenario: &'static str, bug: Planted) -> KnownBug {
     KnownBug { bug, scenario }
 }
 
-/// `tests/explorer/schedules` has a shortest schedule of each.
+/// All of them.
 pub const KNOWN_BUGS: &[KnownBug] = &[
     shows("one_phase", Planted::SkipMaxTs),
-    shows("async_commit", Planted::CheckOnlyPrimary),
-    shows("async_commit", Planted::LateSecondary),
+    shows("async_commit_read", Planted::CheckOnlyPrimary),
+    shows("async_commit_read", Planted::LateSecondary),
     shows("lock_lease", Planted::CommitPastLockLease),
     shows("lock_check", Planted::CheckLocksBeforeTimestamp),
     shows("speculative_row", Planted::TrustSpeculativeRead),
     shows("one_phase", Planted::LostIsRefused),
-    shows("async_commit", Planted::IgnoreLocks),
-    shows("two_phases", Planted::ShowUndecidedCommit),
+    shows("async_commit_read", Planted::IgnoreLocks),
+    shows("two_phases_read", Planted::ShowUndecidedCommit),
     shows("row_locks", Planted::TrustRowLocks),
     shows("lock_lease", Planted::UnguardedReadUnderLock),
     shows("lock_lease", Planted::SkipGracePeriod),

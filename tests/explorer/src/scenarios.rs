@@ -35,9 +35,9 @@ const fn on_node(index: usize, program: Program) -> Program {
 /// Reads a row of each region, one after the other, so that a commit can fall between the two.
 const READER: Program = client("reader", Statement, &[Read(&[3]), Read(&[1])]);
 
-/// Both writers append to a row of each region.
-const TWO_REGIONS: &[Program] =
-    &[client("writer 1", Statement, &[Append(&[1, 3])]), client("writer 2", Block, &[Append(&[1, 3])]), READER];
+/// Appends to a row of each region.
+const WRITER: Program = client("writer 1", Statement, &[Append(&[1, 3])]);
+const SECOND_WRITER: Program = client("writer 2", Block, &[Append(&[1, 3])]);
 
 /// Writer 1 adds a child (row 3) under a lock on its parent (row 1). Writer 2 changes the parent after a look at the
 /// child. Only the row lock keeps them from a write skew.
@@ -58,12 +58,35 @@ pub const SCENARIOS: &[Scenario] = &[
             client("reader", Statement, &[Read(&[1]), Read(&[2])]),
         ],
     },
-    Scenario { name: "async_commit", level: Level::RepeatableRead, disabled_shortcuts: &[], programs: TWO_REGIONS },
+    Scenario {
+        name: "async_commit",
+        level: Level::RepeatableRead,
+        disabled_shortcuts: &[],
+        programs: &[WRITER, SECOND_WRITER, READER],
+    },
+    Scenario {
+        name: "async_commit_read",
+        level: Level::RepeatableRead,
+        disabled_shortcuts: &[],
+        programs: &[WRITER, READER],
+    },
+    Scenario {
+        name: "async_commit_conflict",
+        level: Level::RepeatableRead,
+        disabled_shortcuts: &[],
+        programs: &[WRITER, SECOND_WRITER],
+    },
     Scenario {
         name: "two_phases",
         level: Level::RepeatableRead,
         disabled_shortcuts: &[Shortcut::AsyncCommit],
-        programs: TWO_REGIONS,
+        programs: &[WRITER, SECOND_WRITER, READER],
+    },
+    Scenario {
+        name: "two_phases_read",
+        level: Level::RepeatableRead,
+        disabled_shortcuts: &[Shortcut::AsyncCommit],
+        programs: &[WRITER, READER],
     },
     Scenario {
         name: "row_locks",
