@@ -101,7 +101,8 @@ pub fn without_secrets(text: &str) -> &str {
     if !has_clue(text) {
         return text;
     }
-    let text = &text[..redact(text).safe_length.unwrap_or(text.len())];
+    let safe_length = if has_only_harmless_clues(text) { None } else { redact(text).safe_length };
+    let text = &text[..safe_length.unwrap_or(text.len())];
     find_secret_option(text).filter(|_| may_alter_system(text)).map_or(text, |name| &text[..name.start])
 }
 
@@ -121,6 +122,26 @@ fn has_clue(text: &str) -> bool {
         };
         text[at..].get(..clue.len()).is_some_and(|word| word.eq_ignore_ascii_case(clue))
     })
+}
+
+/// Returns true for a complete text that defines nothing, and has no clue in a string or before a parenthesis, such as
+/// `SELECT password FROM users`. Those are common, and must not pay for [`redact`], which stores all tokens.
+fn has_only_harmless_clues(text: &str) -> bool {
+    let mut lexer = Lexer::new(text);
+    let mut last_word = "";
+    while let Ok(token) = lexer.next_token() {
+        if token.kind == 0 {
+            return true;
+        }
+
+        let word = &text[token.start..token.end];
+        let is_verb = matches!(token.kind, token::CREATE | token::ALTER);
+        if is_verb || (is_string(&token) && has_clue(word)) || (word == "(" && has_clue(last_word)) {
+            return false;
+        }
+        last_word = word;
+    }
+    false
 }
 
 /// Returns true if the code in a string constant may set a password. The code may be in any language, and may
@@ -479,6 +500,8 @@ mod tests {
             ("select 1a; alter user a password 'secret'", "select"),
             ("insert into users (password) values ('cut o", "insert into users (password) values ("),
             ("select crypt('secret', gen_salt('bf'))", "select crypt("),
+            ("select \"hmac\" /* x */ (password, 'secret', 'md5')", "select \"hmac\" /* x */ (password,"),
+            ("update users set password = 'x' where id = $1", "update users set password = 'x' where id = $1"),
         ] {
             assert_eq!(without_secrets(text), expected);
         }
