@@ -7,8 +7,8 @@ use crate::session::{
     Session,
     settings::{ChangedSettings, Values},
     state::{
-        CommitWork, Mark, OpenTransaction, SessionState, SubtransactionStart, Traces, Transaction, TransactionState,
-        Undo,
+        CommitWork, Mark, OpenTransaction, SessionState, StatementState, SubtransactionStart, Traces, Transaction,
+        TransactionState, Undo,
     },
 };
 
@@ -22,12 +22,12 @@ impl Session {
             backend,
             state,
             outbox,
+            statement,
             // These are shared with other sessions, or belong to the client's message.
             node: _,
             gateway: _,
             catalog: _,
             request_in_progress: _,
-            statement: _,
             copy_in: _,
             finished: _,
         } = self;
@@ -42,6 +42,38 @@ impl Session {
             // This has caches, and what only a commit changes.
             name_resolution: _,
         } = state;
+        let StatementState {
+            // Whoever runs the statement again resets these.
+            is_speculative: _,
+            nextval_calls: _,
+            // These span all attempts.
+            deadline: _,
+            has_lasting_effect: _,
+            has_outdated_settings: _,
+            round_trips: _,
+            // These end with the query or the command that sets them.
+            active_queries: _,
+            final_commit: _,
+            is_in_vacuum: _,
+            ddl_commands: _,
+        } = statement;
+        let Transaction {
+            state: transaction_state,
+            fence,
+            tables,
+            // The counters have subtransactions of their own.
+            cumulative: _,
+            // These hold for the whole transaction.
+            message_us: _,
+            snapshot_catalog: _,
+            old_snapshots: _,
+            snapshot_exporter: _,
+            // These belong to the node, or to work in the background.
+            spill: _,
+            lock_release: _,
+            commits_in_doubt: _,
+            schema_change_in_doubt: _,
+        } = transaction;
 
         let traces = (undo != Undo::Savepoint).then(|| Traces {
             notice_counts: (outbox.notice_count(), backend.notice_count()),
@@ -51,7 +83,7 @@ impl Session {
             audit_position: audit.position,
         });
         let mut mark = Mark { settings: settings.values(), traces, commit_work: None, subtransaction: None };
-        let open = match &transaction.state {
+        let open = match transaction_state {
             TransactionState::Open(open) if undo != Undo::Retry => open,
             _ => return mark,
         };
@@ -81,8 +113,8 @@ impl Session {
         mark.subtransaction = (undo == Undo::Savepoint).then(|| SubtransactionStart {
             read_only: *read_only,
             advisory_locks: backend.advisory.place(),
-            weak_table_locks: transaction.fence.place(),
-            strong_table_locks: transaction.tables.place(),
+            weak_table_locks: fence.place(),
+            strong_table_locks: tables.place(),
             schema_changes: pending.clone(),
             notifications: backend.pending.lock().place(),
             settings_at_end: settings_at_end.clone(),
