@@ -4,6 +4,9 @@
 //! The new session keeps what belongs to its node and its login: the process id, read-only settings such as `port`, and
 //! the values of ALTER SYSTEM. Prepared statements are analysed again, as after DISCARD PLANS. A session never moves
 //! with less than it had: what the value cannot hold is a [`MigrationObstacle`].
+//!
+//! Queued notifications are no part of the value. The old session gets them until it is closed, so the caller must send
+//! them to the client after [`Session::restore`], and may then send some twice.
 
 use std::{
     collections::BTreeMap,
