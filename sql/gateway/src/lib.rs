@@ -93,6 +93,24 @@ pub use thread::running;
 /// The age of the catalog lease from which a node counts as cut off. It is long enough for PD's election.
 const CUT_OFF_AFTER: Duration = Duration::from_millis(4500);
 
+/// Implements `Send` or `Sync` for a struct, given all of its fields. Without explicit impls, rustc walks the fields'
+/// types again for each `async_trait` method that can reach the struct, which takes seconds each time.
+#[macro_export]
+macro_rules! impl_auto_traits {
+    ($($auto_trait:ident),+ for $name:ident { $($field:ident),+ $(,)? }) => {
+        #[allow(unsafe_code)]
+        const _: () = {
+            fn _check_fields(value: &mut $name) -> impl $($auto_trait +)+ {
+                let $name { $($field),+ } = value;
+                ($($field),+)
+            }
+
+            // SAFETY: `_check_fields` compiles only if it names every field, and each has the traits.
+            $(unsafe impl $auto_trait for $name {})+
+        };
+    };
+}
+
 /// The SQL layer of a node. It holds the state that its sessions share, such as the catalog and their locks.
 pub struct Gateway {
     config: GatewayConfig,
@@ -112,51 +130,10 @@ pub struct Gateway {
     injected_bug: PlantedSlot,
 }
 
-// Without explicit impls, rustc walks all types of the catalog's trees again for each `async_trait` method that can reach
-// a `Gateway`, which takes seconds each time.
-#[expect(unsafe_code)]
-const _: () = {
-    fn _check_fields(value: Gateway) -> impl Send + Sync {
-        let Gateway {
-            config,
-            catalog,
-            seen_catalogs,
-            id_allocators,
-            garbage,
-            sequence_pools,
-            statistics,
-            counters,
-            backends,
-            resource_groups,
-            notify_channels,
-            id,
-            started_us,
-            client_access,
-            injected_bug,
-        } = value;
-        (
-            config,
-            catalog,
-            seen_catalogs,
-            id_allocators,
-            garbage,
-            sequence_pools,
-            statistics,
-            counters,
-            backends,
-            resource_groups,
-            notify_channels,
-            id,
-            started_us,
-            client_access,
-            injected_bug,
-        )
-    }
-
-    // SAFETY: `_check_fields` compiles only if it names every field, and each is `Send` and `Sync`.
-    unsafe impl Send for Gateway {}
-    unsafe impl Sync for Gateway {}
-};
+impl_auto_traits!(Send, Sync for Gateway {
+    config, catalog, seen_catalogs, id_allocators, garbage, sequence_pools, statistics, counters, backends,
+    resource_groups, notify_channels, id, started_us, client_access, injected_bug,
+});
 
 /// The ids that this gateway has reserved in advance.
 struct IdAllocators {

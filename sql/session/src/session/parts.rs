@@ -39,28 +39,9 @@ pub struct Session {
     pub(super) finished: Option<Arc<PreparedStatement>>,
 }
 
-// The explicit impl saves compile time, like those of `SqlNode`.
-#[expect(unsafe_code)]
-const _: () = {
-    fn _assert_fields_are_send(value: &mut Session) -> impl Send {
-        let Session {
-            node,
-            gateway,
-            catalog,
-            backend,
-            state,
-            request_in_progress,
-            statement,
-            copy_in,
-            outbox,
-            finished,
-        } = value;
-        (node, gateway, catalog, backend, state, request_in_progress, statement, copy_in, outbox, finished)
-    }
-
-    // SAFETY: `_assert_fields_are_send` compiles only if it names every field, and each is `Send`.
-    unsafe impl Send for Session {}
-};
+gateway::impl_auto_traits!(Send for Session {
+    node, gateway, catalog, backend, state, request_in_progress, statement, copy_in, outbox, finished,
+});
 
 /// Writes a session's lines to the server's log.
 pub struct SessionLog<'a> {

@@ -21,19 +21,7 @@ pub struct SqlNode {
     publisher_connector: Option<Arc<dyn Connector>>,
 }
 
-// Without explicit impls, rustc walks all types of the cached plans again for each `async_trait` method that can reach
-// a `SqlNode`, which takes seconds each time.
-#[expect(unsafe_code)]
-const _: () = {
-    fn _assert_fields_are_send_and_sync(value: SqlNode) -> impl Send + Sync {
-        let SqlNode { gateway, planner, publisher_connector } = value;
-        (gateway, planner, publisher_connector)
-    }
-
-    // SAFETY: `_assert_fields_are_send_and_sync` compiles only if it names every field, and each is `Send` and `Sync`.
-    unsafe impl Send for SqlNode {}
-    unsafe impl Sync for SqlNode {}
-};
+gateway::impl_auto_traits!(Send, Sync for SqlNode { gateway, planner, publisher_connector });
 
 impl SqlNode {
     /// Creates the service, which accepts no sessions until [`SqlNode::start`] has succeeded. `publishers` opens the
