@@ -212,27 +212,16 @@ impl SettingsEditor<'_> {
     }
 
     pub(super) fn transaction(&mut self) -> TransactionAccess<'_> {
-        let SettingsEditor {
-            gateway,
-            catalog,
-            backend,
-            settings,
-            transaction,
-            name_resolution,
-            replication,
-            statement,
-            outbox,
-        } = self;
         TransactionAccess {
-            gateway,
-            catalog,
-            backend,
-            settings,
-            transaction,
-            name_resolution,
-            replication,
-            statement,
-            outbox,
+            gateway: self.gateway,
+            catalog: self.catalog,
+            backend: self.backend,
+            settings: self.settings,
+            transaction: self.transaction,
+            name_resolution: self.name_resolution,
+            replication: self.replication,
+            statement: self.statement,
+            outbox: self.outbox,
         }
     }
 
