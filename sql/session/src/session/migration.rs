@@ -249,7 +249,7 @@ impl Session {
 
         // The client has had the notices of its login and of each analysis.
         self.outbox = Default::default();
-        self.outbox.add_parameter_changes(self.state.settings.reported());
+        self.outbox.parameter_changes.extend(self.state.settings.reported());
         Ok(())
     }
 

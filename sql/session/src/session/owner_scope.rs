@@ -95,7 +95,7 @@ impl Session {
         self.leave_owner_scope(maintenance.scope);
         if let Some(values) = rolled_back_values {
             let changes = self.state.settings.restore(&values);
-            self.outbox.add_parameter_changes(changes);
+            self.outbox.parameter_changes.extend(changes);
         }
 
         if self.deferred_event_count() > maintenance.deferred_events {
@@ -149,7 +149,7 @@ impl Session {
 
     fn undo_changes_since(&mut self, Restriction { values, values_after_commit, portal_names }: Restriction) {
         let changes = self.state.settings.restore(&values);
-        self.outbox.add_parameter_changes(changes);
+        self.outbox.parameter_changes.extend(changes);
         self.state.transaction.update_timeout_timer(&self.state.settings, &self.gateway, &self.backend);
 
         if let Some(changed) = self.state.transaction.as_open_mut().and_then(|open| open.settings.as_mut()) {

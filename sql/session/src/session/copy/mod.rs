@@ -177,7 +177,7 @@ impl CopyIn {
                     self.line_numbers.push(self.input.line_number());
                 }
                 (InputLine::Rejected { error, notice }, sink) => {
-                    access.outbox.add_notices(self.skipped_rows.add(&error, notice)?);
+                    access.outbox.notices.extend(self.skipped_rows.add(&error, notice)?);
                     // A skipped line still uses up sequence values, as in PostgreSQL, so note where it was.
                     match sink {
                         CopyInSink::Insert(insert) => insert.push_skipped()?,
@@ -333,7 +333,7 @@ impl CopyIn {
             CopyInSink::Undecided | CopyInSink::Buffer | CopyInSink::Refusal(_) => {}
         }
 
-        session.outbox.add_notices(self.skipped_rows.summary());
+        session.outbox.notices.extend(self.skipped_rows.summary());
         staging::finish_bulk_load(
             &mut session.transaction(),
             &mut self.pending_constraint_checks,

@@ -85,7 +85,7 @@ impl CopyIn {
     /// Downloads and stores each Parquet file that `url` names, and then completes the COPY.
     async fn load_files_from_url(&mut self, url: &str, session: &mut Session) -> SqlResult<()> {
         let mut import = session.guard().run(Import::open(url)).await?;
-        session.outbox.add_notices(import.notice());
+        session.outbox.notices.extend(import.notice());
 
         let space = session.spill_space();
         while let Some(file) = session.guard().run(import.next_file(&space)).await? {

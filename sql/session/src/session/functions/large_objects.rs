@@ -373,7 +373,7 @@ pub(crate) async fn change_large_object_acl_or_owner(
                 let oid = parse_oid(name)?;
                 let objects = lock_large_object(access, oid).await?;
                 let mut metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
-                access.outbox.add_notices(grant::on_large_object(&catalog, change, oid, &mut metadata)?);
+                access.outbox.notices.extend(grant::on_large_object(&catalog, change, oid, &mut metadata)?);
                 objects.put(oid, &metadata).await?;
             }
             Ok(Some(if change.grants { "GRANT" } else { "REVOKE" }))

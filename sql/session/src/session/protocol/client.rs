@@ -108,7 +108,7 @@ impl Session {
     pub(crate) fn discard_hidden_notices(&mut self, earlier: usize) {
         let mut notices = self.outbox.take_notices_after(earlier);
         notices.retain(|notice| self.state.settings.shows_severity(notice.severity));
-        self.outbox.add_notices(notices);
+        self.outbox.notices.extend(notices);
     }
 
     /// Takes the notices raised since the last call. They must be sent before the next response.
@@ -121,7 +121,7 @@ impl Session {
     /// Returns the changed settings to send as ParameterStatus messages, and clears that list. The first call returns
     /// all settings that are reported to clients.
     pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
-        let changes = self.outbox.take_parameter_changes();
+        let changes = std::mem::take(&mut self.outbox.parameter_changes);
         if let Some((_, name)) = changes.iter().rfind(|(setting, _)| setting == "application_name") {
             self.backend.set_application_name(name);
         }

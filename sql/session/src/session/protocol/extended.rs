@@ -67,7 +67,8 @@ impl Session {
         if matches!(text, Cow::Owned(_)) && self.state.settings.show("escape_string_warning")? == "on" {
             let warnings = pg::backslashes::escape_warnings(sql).take(MAX_ESCAPE_WARNINGS);
             self.outbox
-                .add_notices(warnings.map(|warning| SqlError::located(warning, sql).with_severity(Severity::Warning)));
+                .notices
+                .extend(warnings.map(|warning| SqlError::located(warning, sql).with_severity(Severity::Warning)));
         }
         Ok(text)
     }

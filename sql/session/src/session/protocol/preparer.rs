@@ -175,7 +175,7 @@ impl StatementPreparer<'_> {
     pub(crate) fn queue_analysis_notices(&mut self, prepared: &PreparedStatement, offset: u32) {
         let PlanKind::Query(statement) = &prepared.plan.kind else { return };
         let is_in_function = self.access.statement.is_in_function();
-        self.access.outbox.add_notices(statement.notices.iter().map(|notice| {
+        self.access.outbox.notices.extend(statement.notices.iter().map(|notice| {
             let report = SqlError::located(notice.clone(), &prepared.sql).with_severity(severity_of(notice));
             if is_in_function { report.without_position() } else { report.shifted(offset) }
         }));

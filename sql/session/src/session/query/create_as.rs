@@ -122,7 +122,7 @@ impl Session {
         }
 
         let notice = SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, format!("{message}, skipping"));
-        self.outbox.add_notice(notice);
+        self.outbox.notices.push(notice);
         Ok(true)
     }
 
@@ -168,10 +168,10 @@ impl Session {
             table.name.name.clone_from(&name.name);
         }
 
-        let notice_count = self.outbox.notice_count();
+        let notice_count = self.outbox.notices.len();
         self.run_schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
         // This CREATE TABLE raises a notice only if IF NOT EXISTS found the table, so no notice means it was created.
-        let is_created = self.outbox.notice_count() == notice_count;
+        let is_created = self.outbox.notices.len() == notice_count;
         // Logical decoding must not see rows under a scratch name, nor those of a materialized view.
         if is_created && (is_view || may_hide) {
             Box::pin(self.transaction().pause_publishing_new_table(&name)).await?;

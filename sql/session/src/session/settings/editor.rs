@@ -35,7 +35,7 @@ impl SettingsEditor<'_> {
         for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
             // No privilege check: it was done when ALTER ROLE or ALTER DATABASE stored this default.
             if let Err(error) = self.apply_setting(&default.name, Some(&default.value), is_local) {
-                self.outbox.add_notice(error.with_severity(Severity::Warning));
+                self.outbox.notices.push(error.with_severity(Severity::Warning));
                 continue;
             }
             let source = match (default.database, default.role) {
@@ -62,8 +62,7 @@ impl SettingsEditor<'_> {
         self.settings.save_reset_values(sources);
 
         // The client gets every reported setting once, with its final value.
-        self.outbox.truncate_parameter_changes(0);
-        self.outbox.add_parameter_changes(self.settings.reported());
+        self.outbox.parameter_changes = self.settings.reported();
         Ok(())
     }
 
@@ -73,7 +72,7 @@ impl SettingsEditor<'_> {
         let cluster = self.catalog.current();
         if cluster.is_standby() != self.settings.parsed.in_hot_standby {
             let change = self.settings.set_in_hot_standby(cluster.is_standby());
-            self.outbox.add_parameter_changes(Vec::from_iter(change));
+            self.outbox.parameter_changes.extend(change);
         }
 
         if self.settings.has_applied(&cluster) {
@@ -83,7 +82,7 @@ impl SettingsEditor<'_> {
         self.backend.resources.reload_limits(&cluster);
         let base = self.gateway.config().pd.base_settings();
         if let Some(changes) = self.settings.apply_alter_system_values(&cluster, base) {
-            self.outbox.add_parameter_changes(changes);
+            self.outbox.parameter_changes.extend(changes);
             // The search path may have changed.
             self.name_resolution.schema_changes += 1;
         }
@@ -120,7 +119,7 @@ impl SettingsEditor<'_> {
     fn can_set_local(&mut self, single: bool) -> SqlResult<bool> {
         if single {
             let message = "SET LOCAL can only be used in transaction blocks";
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             return Ok(false);
         }
         self.transaction().get_or_begin_transaction()?;
@@ -178,7 +177,7 @@ impl SettingsEditor<'_> {
         };
 
         self.settings.count_memory();
-        self.outbox.add_parameter_changes(changes);
+        self.outbox.parameter_changes.extend(changes);
         self.transaction.update_timeout_timer(self.settings, self.gateway, self.backend);
         // Names may resolve differently under another role or search path.
         if of_identity.is_some() || name.eq_ignore_ascii_case(SEARCH_PATH_SETTING) {
@@ -198,7 +197,7 @@ impl SettingsEditor<'_> {
         let is_default = value == default || parse_bool(value).is_some_and(|on| parse_bool(default) == Some(on));
         if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
             let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
-            self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+            self.outbox.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
             self.statement.note_irreversible_effect();
         }
     }
@@ -218,7 +217,7 @@ impl SettingsEditor<'_> {
         }
 
         self.transaction.update_timeout_timer(self.settings, self.gateway, self.backend);
-        self.outbox.add_parameter_changes(changes);
+        self.outbox.parameter_changes.extend(changes);
     }
 
     /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.

@@ -221,7 +221,7 @@ impl SettingsEditor<'_> {
 
             if lookup.as_ref().is_err_and(|error| error.sqlstate == SqlState::INVALID_PARAMETER_VALUE) {
                 let message = format!("{kind} \"{value}\" does not exist");
-                self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::UNDEFINED_OBJECT, message));
+                self.outbox.notices.push(SqlError::notice(Severity::Notice, SqlState::UNDEFINED_OBJECT, message));
             }
             if is_strict {
                 lookup?;

@@ -8,27 +8,12 @@ use gateway::backend::Backend;
 /// It has the notices of commands. Those of functions wait in the [`Backend`], and are sent after them.
 #[derive(Default)]
 pub(crate) struct Outbox {
-    notices: Vec<SqlError>,
-    parameter_statuses: Vec<(String, String)>,
+    pub notices: Vec<SqlError>,
+    /// The names and new values of settings.
+    pub parameter_changes: Vec<(String, String)>,
 }
 
 impl Outbox {
-    pub fn add_notice(&mut self, notice: SqlError) {
-        self.notices.push(notice);
-    }
-
-    pub fn add_notices(&mut self, notices: impl IntoIterator<Item = SqlError>) {
-        self.notices.extend(notices);
-    }
-
-    pub fn notice_count(&self) -> usize {
-        self.notices.len()
-    }
-
-    pub fn truncate_notices(&mut self, count: usize) {
-        self.notices.truncate(count);
-    }
-
     /// Removes and returns the notices that follow the first `earlier` ones.
     pub fn take_notices_after(&mut self, earlier: usize) -> Vec<SqlError> {
         self.notices.split_off(earlier.min(self.notices.len()))
@@ -55,22 +40,5 @@ impl Outbox {
                 self.notices.remove(earlier + index);
             }
         }
-    }
-
-    /// Queues the names and new values of settings.
-    pub fn add_parameter_changes(&mut self, changes: Vec<(String, String)>) {
-        self.parameter_statuses.extend(changes);
-    }
-
-    pub fn parameter_change_count(&self) -> usize {
-        self.parameter_statuses.len()
-    }
-
-    pub fn truncate_parameter_changes(&mut self, count: usize) {
-        self.parameter_statuses.truncate(count);
-    }
-
-    pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
-        std::mem::take(&mut self.parameter_statuses)
     }
 }

@@ -105,7 +105,7 @@ impl Session {
     pub(crate) fn leave_past(&mut self, suspended: SuspendedTransaction) {
         if let Some(settings) = self.state.transaction.as_open_mut().and_then(|past| past.settings.take()) {
             let changes = self.state.settings.restore(&settings.rolled_back);
-            self.outbox.add_parameter_changes(changes);
+            self.outbox.parameter_changes.extend(changes);
         }
 
         self.state.transaction.state = suspended.state;

@@ -35,7 +35,7 @@ impl Session {
 
         if single {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             return Ok(RunningStatement::new_completed("SET CONSTRAINTS"));
         }
         {

@@ -63,7 +63,7 @@ impl Session {
                 return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             }
             let message = "there is no transaction in progress";
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
 
         // COMMIT of a failed transaction rolls it back.
@@ -159,7 +159,7 @@ impl TransactionAccess<'_> {
     fn run_begin(&mut self, modes: &TransactionModes) -> SqlResult<()> {
         if self.transaction.status() == TransactionStatus::InTransaction {
             let message = "there is already a transaction in progress";
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
 
         // An implicit transaction that is already open becomes the block.
@@ -233,7 +233,7 @@ fn set_transaction_characteristics(
     }
 
     let message = "SET TRANSACTION can only be used in transaction blocks";
-    editor.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+    editor.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
     Ok(())
 }
 

@@ -63,7 +63,7 @@ impl Session {
         if is_single {
             return Err(report);
         }
-        self.outbox.add_notice(report);
+        self.outbox.notices.push(report);
         Ok(())
     }
 }

@@ -82,7 +82,7 @@ impl Session {
         let status = self.state.transaction.status();
         if status == TransactionStatus::Idle {
             let message = "there is no transaction in progress";
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             if !in_implicit_block(&self.backend) {
                 return Ok("ROLLBACK");
             }

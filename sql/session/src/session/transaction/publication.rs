@@ -36,7 +36,7 @@ pub(super) async fn wait_for_publication(
     };
 
     let message = "the schema change is committed, but not every node has confirmed it yet";
-    outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message).with_detail(reason));
+    outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message).with_detail(reason));
     false
 }
 

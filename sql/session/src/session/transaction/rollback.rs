@@ -114,7 +114,7 @@ impl Session {
         {
             let values = if committed { &settings.committed } else { &settings.rolled_back };
             let changes = self.state.settings.restore(values);
-            self.outbox.add_parameter_changes(changes);
+            self.outbox.parameter_changes.extend(changes);
         }
 
         // A commit has already kept the temporary storage that its tables use.

@@ -76,8 +76,8 @@ impl Session {
         } = transaction;
 
         let traces = (undo != Undo::Savepoint).then(|| Traces {
-            notice_counts: (outbox.notice_count(), backend.notice_count()),
-            parameter_status_count: outbox.parameter_change_count(),
+            notice_counts: (outbox.notices.len(), backend.notice_count()),
+            parameter_status_count: outbox.parameter_changes.len(),
             sequence_values: backend.sequences.current_values(),
             unnamed_cursors: portals.unnamed_cursors,
             audit_position: audit.position,
@@ -147,7 +147,7 @@ impl Session {
                 notice_counts: _,
                 audit_position: _,
             } = traces;
-            self.outbox.truncate_parameter_changes(*parameter_status_count);
+            self.outbox.parameter_changes.truncate(*parameter_status_count);
             self.state.settings.remove_custom_not_in(settings);
             self.backend.sequences.restore(sequence_values);
             self.state.portals.unnamed_cursors = *unnamed_cursors;
@@ -158,7 +158,7 @@ impl Session {
     pub(crate) fn discard_notices_since(&mut self, mark: &Mark) {
         let Some(traces) = &mark.traces else { return };
         let (command_notices, function_notices) = traces.notice_counts;
-        self.outbox.truncate_notices(command_notices);
+        self.outbox.notices.truncate(command_notices);
         self.backend.truncate_notices(function_notices);
         self.state.audit.position = traces.audit_position;
     }
@@ -167,7 +167,7 @@ impl Session {
         self.state.transaction.release_locks_since(start, &self.backend);
         self.backend.pending.lock().roll_back_to(start.notifications);
         let changes = self.state.settings.restore(values);
-        self.outbox.add_parameter_changes(changes);
+        self.outbox.parameter_changes.extend(changes);
 
         let Some(open) = self.state.transaction.resumable_mut() else { return };
         open.read_only = start.read_only;

@@ -130,7 +130,7 @@ pub(crate) async fn apply_access_control_change(
     let oid = |name: &RoleName| roles::resolve(&catalog, name);
     Ok(match change {
         AccessChange::Acl(change, objects) => {
-            access.outbox.add_notices(grant::run(pending, change, objects, &session_snapshot)?);
+            access.outbox.notices.extend(grant::run(pending, change, objects, &session_snapshot)?);
             ddl::object::extension_members::record_privileges(&catalog, pending);
             if change.grants { "GRANT" } else { "REVOKE" }
         }
@@ -141,7 +141,7 @@ pub(crate) async fn apply_access_control_change(
         AccessChange::Owner { class, name, if_exists, to } => {
             match grant::resolve(&catalog, *class, name, &session_snapshot) {
                 Err(error) if *if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
-                    access.outbox.add_notice(SqlError::notice(
+                    access.outbox.notices.push(SqlError::notice(
                         Severity::Notice,
                         SqlState::SUCCESS,
                         format!("{}, skipping", error.message),
@@ -149,7 +149,7 @@ pub(crate) async fn apply_access_control_change(
                 }
                 objects => {
                     for object in objects? {
-                        access.outbox.add_notices(owner::alter(pending, &object, oid(to)?)?);
+                        access.outbox.notices.extend(owner::alter(pending, &object, oid(to)?)?);
                         if let Some(table) = catalog.by_id(object.oid).filter(|_| object.class == Class::Table) {
                             catalog.check_not_other_temporary(table, "alter")?;
                         }
@@ -181,7 +181,7 @@ pub(crate) async fn apply_access_control_change(
             "DROP OWNED"
         }
         AccessChange::Policy(statement) => {
-            access.outbox.add_notices(policy::run(access.gateway, pending, statement, &session_snapshot).await?);
+            access.outbox.notices.extend(policy::run(access.gateway, pending, statement, &session_snapshot).await?);
             match statement.action {
                 PolicyAction::Create { .. } => "CREATE POLICY",
                 PolicyAction::Alter(_) | PolicyAction::Rename(_) => "ALTER POLICY",

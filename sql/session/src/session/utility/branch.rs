@@ -178,7 +178,7 @@ impl Session {
             let message = format!("the template is the dropped database \"{name}\", not today's");
             let warning = SqlError::notice(Severity::Warning, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_detail("The branch has the privileges and settings that it had when it was dropped.");
-            self.outbox.add_notice(warning);
+            self.outbox.notices.push(warning);
         }
     }
 
@@ -191,7 +191,7 @@ impl Session {
         let warning = SqlError::notice(Severity::Warning, SqlState::WARNING, message)
             .with_detail(format!("They were not advanced: {}.", error.message))
             .with_hint("Make the branch again, or advance them with setval.");
-        self.outbox.add_notice(warning);
+        self.outbox.notices.push(warning);
     }
 
     /// Warns if the new branch `name` lacks rows, and there is no room to fill them.
@@ -202,7 +202,7 @@ impl Session {
             let warning = SqlError::notice(Severity::Warning, SqlState::DISK_FULL, message)
                 .with_detail("It can be read and written, but more slowly until it is filled.")
                 .with_hint("flaredb.jobs shows the filling, and what it waits for.");
-            self.outbox.add_notice(warning);
+            self.outbox.notices.push(warning);
         }
     }
 

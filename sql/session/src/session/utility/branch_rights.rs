@@ -202,7 +202,7 @@ impl Session {
         let names = vec![template.then.own_database().name, template.record_today.name.clone()];
         if purpose == Purpose::Past && names.contains(name) && present.may_rewind(present.user(), &original.owners()) {
             original.purpose = Purpose::Rewind;
-            self.outbox.add_notice(rewind::notice(name));
+            self.outbox.notices.push(rewind::notice(name));
         }
 
         let mut branch = present.database(name)?;
@@ -244,7 +244,7 @@ impl Session {
         }
 
         if let Some(notice) = notice {
-            self.outbox.add_notice(notice);
+            self.outbox.notices.push(notice);
         }
         Ok(rights.catalog)
     }

@@ -351,7 +351,7 @@ impl Session {
             SchemaStatement::Ddl(statement, _) => {
                 let mut early_notices = Vec::new();
                 let applied = self.apply_relation_ddl(transaction, pending, statement, &mut early_notices).await;
-                self.outbox.add_notices(early_notices);
+                self.outbox.notices.extend(early_notices);
                 (statement.tag(), applied?)
             }
             SchemaStatement::Drop(request) => {
@@ -408,7 +408,7 @@ impl Session {
                 ("ALTER DOMAIN", Vec::from_iter(domain::alter(scope, pending, alter).await?))
             }
         };
-        self.outbox.add_notices(notices);
+        self.outbox.notices.extend(notices);
         Ok(tag)
     }
 
@@ -427,7 +427,7 @@ impl Session {
         let count_temporary =
             |pending: &PendingDdl| pending.changes.put_objects.iter().filter(|object| object.schema == schema).count();
         let earlier_temporary = count_temporary(pending);
-        self.outbox.add_notices(object::run(&self.gateway, pending, &parsed, &session_snapshot).await?);
+        self.outbox.notices.extend(object::run(&self.gateway, pending, &parsed, &session_snapshot).await?);
 
         // A temporary view or type would hide its namesakes from the code of other roles, as a table would.
         let temporary = count_temporary(pending);

@@ -77,7 +77,7 @@ impl Session {
         let notice = self.pending_copy()?.catalog.database(name)?.pause_notice(Severity::Notice);
 
         self.commit().await?;
-        self.outbox.add_notices(notice);
+        self.outbox.notices.extend(notice);
         Ok(created_roles)
     }
 

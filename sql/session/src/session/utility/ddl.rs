@@ -42,7 +42,7 @@ pub(super) fn run<'a>(
 /// Runs DROP IF EXISTS for an object that cannot exist.
 pub(super) fn drop_nothing(access: TransactionAccess<'_>, drop: &DropOfNothing) -> SqlResult<RunningStatement> {
     let notices = ddl::drop::of_nothing(&access.snapshot(), drop)?;
-    access.outbox.add_notices(notices);
+    access.outbox.notices.extend(notices);
     Ok(RunningStatement::new_completed(drop.tag))
 }
 

@@ -69,7 +69,7 @@ impl Session {
 
         let mut pending = PendingDdl::new(&emptied);
         pending.session_snapshot = session_snapshot;
-        let earlier_notices = self.outbox.notice_count();
+        let earlier_notices = self.outbox.notices.len();
         let applied = self.apply_ddl_and_update_dependents(&mut pending, statement).await;
 
         // Keep only a copy of the changes, and undo the statement whether or not it has succeeded.

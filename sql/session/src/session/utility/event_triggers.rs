@@ -233,7 +233,7 @@ impl EventTriggerRunner<'_> {
         single: bool,
     ) -> SqlResult<(RunningStatement, ExecutedCommand)> {
         let before = self.session.snapshot();
-        let earlier_notices = self.session.outbox.notice_count();
+        let earlier_notices = self.session.outbox.notices.len();
         let statement = self.session.run_utility_statement(portal, single).await;
         // A dry run for `table_rewrite` may already have sent some of the command's notices.
         self.session.outbox.drop_repeated_notices(earlier_notices, self.session.statement.notices_sent_by_dry_run());

@@ -81,7 +81,7 @@ impl Session {
         let Some(database) = concerned else { return Ok(()) };
 
         if !self.is_loading_dump() {
-            self.outbox.add_notices(database.pause_notice(Severity::Warning));
+            self.outbox.notices.extend(database.pause_notice(Severity::Warning));
         } else if !database.are_jobs_paused() {
             self.pause_for_dump(&database, pending).await?;
         }
@@ -103,18 +103,18 @@ impl Session {
         // user, so the role that has logged in counts.
         let owner = pending.catalog.protection(&pending.catalog.own_database()).owner;
         if !pending.catalog.acts_as(self.backend.role, owner) {
-            self.outbox.add_notice(unpaused_dump_warning("Only the owner of the database can pause them."));
+            self.outbox.notices.push(unpaused_dump_warning("Only the owner of the database can pause them."));
             return Ok(());
         }
         if !is_mark_known(&self.gateway).await? {
-            self.outbox.add_notice(unpaused_dump_warning("The upgrade of the cluster is not finalized."));
+            self.outbox.notices.push(unpaused_dump_warning("The upgrade of the cluster is not finalized."));
             return Ok(());
         }
 
         // A dump hides notices, and pg_restore hides warnings too.
         let paused = database.with_pause(PauseCause::Dump);
         tracing::warn!(database = paused.name, "a dump pauses cron jobs and row-level TTL: see flaredb.paused_jobs");
-        self.outbox.add_notices(paused.pause_notice(Severity::Warning));
+        self.outbox.notices.extend(paused.pause_notice(Severity::Warning));
         pending.put_database(paused);
         Ok(())
     }
@@ -137,14 +137,14 @@ impl Session {
             let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, "no database has paused jobs");
             let hint =
                 "A copy from before the upgrade was finalized has ttl_pause set, and cron.launch_active_jobs off.";
-            self.outbox.add_notice(notice.with_hint(hint));
+            self.outbox.notices.push(notice.with_hint(hint));
         }
 
         for database in databases {
             if database.pause_cause().is_of_cluster() {
                 self.resume_database(&database.name).await?;
             } else {
-                self.outbox.add_notices(database.pause_notice(Severity::Warning));
+                self.outbox.notices.extend(database.pause_notice(Severity::Warning));
             }
         }
         Ok(())

@@ -19,7 +19,7 @@ pub(super) fn run(editor: SettingsEditor<'_>, file: &str) -> SqlResult<RunningSt
             for name in editor.settings.reserve_plpgsql_prefix() {
                 let message = format!("invalid configuration parameter name \"{name}\", removing it");
                 let warning = SqlError::notice(Severity::Warning, SqlState::INVALID_NAME, message);
-                editor.outbox.add_notice(warning.with_detail("\"plpgsql\" is now a reserved prefix."));
+                editor.outbox.notices.push(warning.with_detail("\"plpgsql\" is now a reserved prefix."));
             }
         }
         "pg_plan_advice" => {}

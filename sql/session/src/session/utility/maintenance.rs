@@ -62,7 +62,7 @@ pub(super) async fn run(session: &mut Session, statement: &Maintenance, single: 
         let (schema, name) = &target.table;
         if catalog.resolve(schema.as_deref(), name).is_ok_and(|table| table.family.partitioned_by.is_some()) {
             let message = format!("VACUUM ONLY of partitioned table \"{name}\" has no effect");
-            session.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+            session.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
         }
     }
 
@@ -204,7 +204,7 @@ impl Session {
             }
             if catalog.check_owner(&Securable::database(&self.backend.database)).is_err() {
                 let message = format!("permission denied to {verb} \"{name}\", skipping it");
-                self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
                 return Ok(false);
             }
         }
@@ -245,7 +245,7 @@ impl Session {
         if let Some((state, reason)) = skip_reason {
             if is_named {
                 let message = format!("skipping {verb} of \"{name}\" --- {reason}");
-                self.outbox.add_notice(SqlError::notice(Severity::Warning, state, message));
+                self.outbox.notices.push(SqlError::notice(Severity::Warning, state, message));
             }
             return Ok(false);
         }
@@ -294,7 +294,7 @@ impl Session {
                     let result = guard.run(statistics.analyze(table, &options, of_indexes)).await;
                     result?
                 };
-                self.outbox.add_notices(warnings);
+                self.outbox.notices.extend(warnings);
             }
         }
         update_metadata_after_analyze(&mut self.transaction(), id, columns).await
@@ -399,6 +399,6 @@ fn warn_if_system_table_denied(
         || (!is_shared && catalog.check_owner(&Securable::database(&backend.database)).is_ok());
     if !is_allowed && schema_of_relation(catalog, name).as_deref() == Some(PG_CATALOG) {
         let message = format!("permission denied to {} \"{}\", skipping it", statement.tag.to_lowercase(), name.1);
-        outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+        outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
     }
 }

@@ -74,7 +74,7 @@ impl Session {
             let keys = eval_split_keys(&self.gateway, &self.state.settings.format, &mut self.outbox, &table, split)?;
             if let Err(error) = self.split_at_keys(keys).await {
                 let message = format!("the table was created and its regions were not split: {}", error.message);
-                self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
             }
         }
         Ok(created)
@@ -93,7 +93,7 @@ fn with_constant_eval_env<T>(gateway: &Gateway, format: &FormatSettings, with: i
 
 fn skip_missing_relation(outbox: &mut Outbox, name: &str) -> Option<Table> {
     let message = format!("relation \"{name}\" does not exist, skipping");
-    outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+    outbox.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
     None
 }
 
@@ -144,7 +144,7 @@ fn eval_split_keys(
     let boundaries =
         with_constant_eval_env(gateway, format, |env| split_keys::keys(table, index.as_deref(), &split.borders, env))?;
     if let Some(remark) = boundaries.remark {
-        outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
+        outbox.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
     }
     Ok(boundaries.keys)
 }

@@ -143,7 +143,7 @@ impl Session {
                 Some(ids) if !ids.contains(&index.descriptor.id) => {}
                 _ if !concurrently => self.rebuild_in_transaction(target, index).await?,
                 _ if let Some(warning) = concurrent_reindex_skip_warning(&target.table, index, indexes.is_some())? => {
-                    self.outbox.add_notice(warning)
+                    self.outbox.notices.push(warning)
                 }
                 _ => {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", id, index.descriptor.id);
@@ -269,7 +269,7 @@ fn indexes_to_rebuild(
             } else if table.relation_names().count() == 1 {
                 let what = if statement.concurrently { "that can be reindexed concurrently" } else { "to reindex" };
                 let message = format!("table \"{}\" has no indexes {what}", table.name);
-                access.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+                access.outbox.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
             }
 
             // A partitioned index or table stands for those of all its partitions.
@@ -286,7 +286,11 @@ fn indexes_to_rebuild(
             check_container(&catalog.securable_schema(name)?)?;
             if statement.concurrently && name == "pg_catalog" {
                 let message = "cannot reindex system catalogs concurrently, skipping all";
-                access.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message));
+                access.outbox.notices.push(SqlError::notice(
+                    Severity::Warning,
+                    SqlState::FEATURE_NOT_SUPPORTED,
+                    message,
+                ));
             }
             Ok(catalog.tables_in_schema(name).into_iter().filter(is_visible).map(with_all_indexes).collect())
         }

@@ -188,7 +188,7 @@ impl Session {
             // If a rollback does not undo the command, the client's statement can no longer be retried.
             self.statement.has_lasting_effect |= !is_repeatable;
             let is_autocommit = false;
-            let earlier_notices = self.outbox.notice_count();
+            let earlier_notices = self.outbox.notices.len();
             let running =
                 self.run_and_audit_utility(&mut Portal::new(Arc::new(prepared), Vec::new()), is_autocommit).await;
             self.discard_hidden_notices(earlier_notices);
@@ -198,7 +198,7 @@ impl Session {
 
     /// Runs a utility statement for a function, and puts its notices among those that the function has raised.
     pub(crate) async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let earlier_notices = self.outbox.notice_count();
+        let earlier_notices = self.outbox.notices.len();
         let count = self.run_utility(text).await;
         self.outbox.order_notices(earlier_notices, &self.backend);
         count

@@ -86,7 +86,7 @@ impl SubscriptionCommand<'_> {
             (Err(error), SubscriptionAction::Drop { if_exists: true })
                 if error.sqlstate == SqlState::UNDEFINED_OBJECT =>
             {
-                self.session.outbox.add_notice(notice(Severity::Notice, format!("{}, skipping", error.message)));
+                self.session.outbox.notices.push(notice(Severity::Notice, format!("{}, skipping", error.message)));
                 return Ok(RunningStatement::new_completed(statement.tag()));
             }
             (object, _) => object?,
@@ -106,7 +106,7 @@ impl SubscriptionCommand<'_> {
             let hint = "To initiate replication, you must manually create the replication slot, enable the subscription, \
                         and refresh the subscription.";
             let warning = notice(Severity::Warning, "subscription was created, but is not connected");
-            self.session.outbox.add_notice(warning.with_hint(hint));
+            self.session.outbox.notices.push(warning.with_hint(hint));
         }
         Ok(completed)
     }
@@ -157,7 +157,7 @@ impl SubscriptionCommand<'_> {
         let publisher = guard.run(connecting).await?;
 
         if let Some(warning) = publisher.connection.plain_text_warning() {
-            self.session.outbox.add_notice(notice(Severity::Warning, warning));
+            self.session.outbox.notices.push(notice(Severity::Warning, warning));
         }
         Ok(publisher)
     }
@@ -174,7 +174,7 @@ impl SubscriptionCommand<'_> {
         if !missing.is_empty() && !matches!(self.statement.action, SubscriptionAction::Refresh(_)) {
             let (noun, verb) = if missing.len() == 1 { ("publication", "does") } else { ("publications", "do") };
             let message = format!("{noun} \"{}\" {verb} not exist on the publisher", missing.join("\", \""));
-            self.session.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
+            self.session.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
         }
 
         let names = guard.run(publisher.tables(&subscription.publications)).await?;
@@ -184,7 +184,7 @@ impl SubscriptionCommand<'_> {
         if let Some(slot) = slot {
             guard.run(publisher.create_slot(slot)).await?;
             let message = format!("created replication slot \"{slot}\" on publisher");
-            self.session.outbox.add_notice(notice(Severity::Notice, message));
+            self.session.outbox.notices.push(notice(Severity::Notice, message));
         }
 
         let result = self
@@ -198,7 +198,7 @@ impl SubscriptionCommand<'_> {
             && let Err(error) = guard.run(publisher.drop_slot(slot)).await
         {
             let message = format!("replication slot \"{slot}\" is left on the publisher: {}", error.message);
-            self.session.outbox.add_notice(notice(Severity::Warning, message));
+            self.session.outbox.notices.push(notice(Severity::Warning, message));
         }
         result
     }
@@ -234,7 +234,7 @@ impl SubscriptionCommand<'_> {
         let result = match guard.run(Box::pin(dropped)).await {
             Ok(()) => {
                 let message = format!("dropped replication slot \"{slot}\" on publisher");
-                self.session.outbox.add_notice(notice(Severity::Notice, message));
+                self.session.outbox.notices.push(notice(Severity::Notice, message));
                 self.session
                     .run_schema_change(SchemaStatement::Subscription(self.statement, None), self.is_autocommit)
                     .await

@@ -89,9 +89,9 @@ impl Session {
 
         if !dropped.is_empty() {
             let request = drop_cascade_request(dropped.iter().map(|table| table.address()));
-            let notice_count = self.outbox.notice_count();
+            let notice_count = self.outbox.notices.len();
             self.run_ddl_uncommitted(SchemaStatement::Drop(&request), false).await?;
-            self.outbox.truncate_notices(notice_count);
+            self.outbox.notices.truncate(notice_count);
         }
 
         let after_drop = self.snapshot();
@@ -174,13 +174,13 @@ impl Session {
         request.temporary_schema = Some(schema.to_owned());
 
         // The cleanup also runs in a read-only transaction, and the client gets none of its notices.
-        let notice_count = self.outbox.notice_count();
+        let notice_count = self.outbox.notices.len();
         let was_read_only = std::mem::take(&mut self.ensure_open_transaction()?.read_only);
         let outcome = Box::pin(self.run_schema_change(SchemaStatement::Drop(&request), single)).await;
         if let Some(open) = self.state.transaction.as_open_mut() {
             open.read_only = was_read_only;
         }
-        self.outbox.truncate_notices(notice_count);
+        self.outbox.notices.truncate(notice_count);
         outcome.map(drop)
     }
 }

@@ -81,7 +81,7 @@ impl Session {
         let outcome = moment.type_scope.call(|| work(self));
         if let Some(settings) = self.state.transaction.as_open_mut().and_then(|past| past.settings.take()) {
             let changes = self.state.settings.restore(&settings.rolled_back);
-            self.outbox.add_parameter_changes(changes);
+            self.outbox.parameter_changes.extend(changes);
         }
 
         pg::catalog::set_current(current_types);

@@ -242,7 +242,7 @@ impl Session {
                     .with_hint("Use CREATE EXTENSION ... CASCADE to install required extensions too."));
             }
 
-            self.outbox.add_notice(notice(format!("installing required extension \"{required}\"")));
+            self.outbox.notices.push(notice(format!("installing required extension \"{required}\"")));
             check_no_cycle(&catalog, &create.name, required)?;
             let clause = create.schema.as_ref().map(|schema| format!("SCHEMA {}", quoted(schema))).unwrap_or_default();
             self.run_utility(&format!("CREATE EXTENSION {} {clause} CASCADE", quoted(required))).await?;
@@ -262,7 +262,7 @@ impl Session {
         let old = object.script_extension().map_or("", |extension| extension.version.as_str());
         let new = target_version(&package.control, version)?;
         if old == new {
-            self.outbox.add_notice(notice(format!("version \"{new}\" of extension \"{name}\" is already installed")));
+            self.outbox.notices.push(notice(format!("version \"{new}\" of extension \"{name}\" is already installed")));
             return Ok(());
         }
 
