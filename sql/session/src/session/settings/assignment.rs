@@ -33,8 +33,8 @@ use super::{
     log_settings::{self, LogSettings},
     store::{Settings, TrackFunctions, Values},
     values::{
-        self, canonical_date_style, check_between_zero_and_one, check_custom_name, format_duration, interval_style,
-        invalid_value_error, parse_date_style, parse_seed, parse_timeout, read_only_setting_error,
+        self, canonical_date_style, check_custom_name, format_duration, interval_style, invalid_value_error,
+        parse_date_style, parse_fraction, parse_seed, parse_timeout, read_only_setting_error,
     },
 };
 
@@ -91,7 +91,7 @@ impl Settings {
                         .with_hint("Available values: error, use_variable, use_column."));
                 }
                 if pg::extensions::default_setting(&key).is_some() {
-                    check_between_zero_and_one(&key, value)?;
+                    parse_fraction(&key, value, 0.0)?;
                 }
 
                 self.store_custom(key, name, value.to_owned());
@@ -358,7 +358,7 @@ impl Settings {
                 log_settings::format_bytes(log_settings::parse_bytes(value).ok_or_else(invalid)?)
             }
             SettingKind::Kilobytes => format_with_largest_unit(row.name, value.trim())?,
-            SettingKind::Fraction => check_between_zero_and_one(row.name, value).map(|()| value.trim().to_owned())?,
+            SettingKind::Fraction => parse_fraction(row.name, value, 0.0).map(|_| value.trim().to_owned())?,
             SettingKind::TimeZone => time_zone::canonical_name(value, &self.format.user.session)?,
             SettingKind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),
             SettingKind::SearchPath if oids::is_list(value) => value.to_owned(),

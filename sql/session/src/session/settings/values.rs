@@ -63,14 +63,7 @@ pub(crate) fn check_custom_name(name: &str, reserves_plpgsql: bool) -> SqlResult
 
 /// Parses a value of `seed`. Fails with 22023 unless it is a number from -1 to 1.
 pub(crate) fn parse_seed(value: &str) -> SqlResult<f64> {
-    match value.trim().parse::<f64>() {
-        Ok(number) if (-1.0..=1.0).contains(&number) => Ok(number),
-        Ok(number) => {
-            let message = format!("{number} is outside the valid range for parameter \"seed\" (-1 .. 1)");
-            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
-        }
-        Err(_) => Err(invalid_value_error("seed", value)),
-    }
+    parse_fraction("seed", value, -1.0)
 }
 
 /// Returns the error 55P02 for a setting that no session can change.
@@ -120,12 +113,12 @@ pub(crate) fn canonical_date_style(value: &str, before: &str) -> Option<String> 
     Some(format!("{style}, {order}"))
 }
 
-/// Fails with 22023 unless `value` is a number from 0 to 1.
-pub(crate) fn check_between_zero_and_one(name: &str, value: &str) -> SqlResult<()> {
+/// Parses a value of the setting `name`. Fails with 22023 unless it is a number from `min` to 1.
+pub(crate) fn parse_fraction(name: &str, value: &str, min: f64) -> SqlResult<f64> {
     match value.trim().parse::<f64>() {
-        Ok(number) if (0.0..=1.0).contains(&number) => Ok(()),
+        Ok(number) if (min..=1.0).contains(&number) => Ok(number),
         Ok(number) => {
-            let message = format!("{number} is outside the valid range for parameter \"{name}\" (0 .. 1)");
+            let message = format!("{number} is outside the valid range for parameter \"{name}\" ({min} .. 1)");
             Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
         }
         Err(_) => Err(invalid_value_error(name, value)),
