@@ -350,13 +350,7 @@ impl Session {
 
     /// Ends a COPY FROM that has stored all its rows, so that the next response is its command tag.
     pub(crate) fn complete_copy_in(&mut self, tag: String) {
-        let portal = match &mut self.request_in_progress {
-            ClientRequestInProgress::Portal(name, _) => self.state.portals.get_mut(name),
-            ClientRequestInProgress::Simple(queue) => queue.running_portal(),
-            ClientRequestInProgress::Nothing | ClientRequestInProgress::Batch(_) => None,
-        };
-
-        if let Some(portal) = portal
+        if let Some(portal) = self.request_in_progress.running_portal(&mut self.state.portals)
             && let PortalState::Running(running) = &mut portal.progress
         {
             running.row_source = RowSource::Nothing;

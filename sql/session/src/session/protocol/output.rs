@@ -50,11 +50,7 @@ impl Session {
         if self.state.transaction.as_open_mut().is_some() {
             return false;
         }
-        let portal = match &mut self.request_in_progress {
-            ClientRequestInProgress::Portal(name, _) => self.state.portals.get_mut(name),
-            ClientRequestInProgress::Simple(queue) => queue.running_portal(),
-            ClientRequestInProgress::Nothing | ClientRequestInProgress::Batch(_) => None,
-        };
+        let portal = self.request_in_progress.running_portal(&mut self.state.portals);
         // Any other plan may write through a function, or through the statement that it runs.
         !portal.is_some_and(|portal| matches!(portal.plan.kind, PlanKind::Key(..)) && !portal.plan.writes)
     }

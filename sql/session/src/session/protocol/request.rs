@@ -6,7 +6,10 @@ use catalog::error::{SqlError, SqlResult};
 use table::spill::Reservation;
 
 use super::step::Step;
-use crate::session::{state::Portal, utility::ClassifiedStatement};
+use crate::session::{
+    state::{Portal, Portals},
+    utility::ClassifiedStatement,
+};
 
 /// The work that [`crate::Session::next`] continues.
 pub(crate) enum ClientRequestInProgress {
@@ -17,6 +20,17 @@ pub(crate) enum ClientRequestInProgress {
     Simple(Box<SimpleQueryState>),
     /// A multi-statement Query message whose results are held back, so that it can be retried as a whole.
     Batch(Box<Batch>),
+}
+
+impl ClientRequestInProgress {
+    /// Returns the portal whose responses the client gets. `None` for a batch, which holds them back.
+    pub(super) fn running_portal<'a>(&'a mut self, portals: &'a mut Portals) -> Option<&'a mut Portal> {
+        match self {
+            Self::Portal(name, _) => portals.get_mut(name),
+            Self::Simple(queue) => queue.current_portal.as_mut(),
+            Self::Nothing | Self::Batch(_) => None,
+        }
+    }
 }
 
 /// The execution state of a Query message.
@@ -55,10 +69,6 @@ impl SimpleQueryState {
             started_statement_count: 0,
             deferred_error: None,
         }
-    }
-
-    pub(crate) fn running_portal(&mut self) -> Option<&mut Portal> {
-        self.current_portal.as_mut()
     }
 }
 
