@@ -273,15 +273,19 @@ impl Txn {
             missed_writes: reads.forbids_earlier_serial_order(),
         };
 
+        // The look at the routes costs a lock and an allocation, so it is left out where the plan cannot use it.
+        let is_serializable = reads.conflict_tracker_registration.is_some();
+        let may_use_leader = !is_serializable && predecessors != Predecessors::default();
+
         CommitFacts {
             keys: mutations.len(),
             key_bytes: mutations.iter().map(|write| write.key.len()).sum(),
             value_bytes: mutations.iter().map(|write| write.value.len()).sum(),
             has_spilled: writes.has_spilled,
             allows_async_commit: client.shortcuts().is_enabled(Shortcut::AsyncCommit),
-            can_leader_ask_pd: client.can_leader_ask_pd(mutations),
+            can_leader_ask_pd: may_use_leader && client.can_leader_ask_pd(mutations),
             has_reads: !reads.spans.is_empty(),
-            is_serializable: reads.conflict_tracker_registration.is_some(),
+            is_serializable,
             has_late_snapshot: snapshot != self.inner.start_ts,
             unwritten_locks,
             predecessors,
