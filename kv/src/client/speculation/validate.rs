@@ -76,6 +76,12 @@ impl Speculation {
                 return false;
             }
 
+            // The run's snapshots were chosen before its locks were requested, so they have not counted them.
+            if log.has_read_after_lock {
+                let lock_count = inner.state.lock().locks.request_count();
+                self.txn.record_read_after_lock_requests(lock_count);
+            }
+
             // The commit uses this timestamp as its lower bound. It follows all reads, so PD need not be asked again.
             if let Some(floor) = known_floor.or(floor.and_then(Result::ok)) {
                 inner.state.lock().start_snapshot = Some(LazyReadTs::at(floor));

@@ -76,8 +76,13 @@ impl Txn {
     /// sees that it has no children, and closes it. If such a lock is lost, another owner can add a child and leave no
     /// version in the parent. So the commit must prove these locks, even of the rows that it writes.
     pub(crate) fn record_read_under_locks(&self) {
-        if self.locks_before_snapshot > 0 {
-            self.inner.locks_before_reads.fetch_max(self.locks_before_snapshot, Ordering::Relaxed);
+        self.record_read_after_lock_requests(self.locks_before_snapshot as usize);
+    }
+
+    /// Like [`Txn::record_read_under_locks`], for a read that follows the transaction's first `count` lock requests.
+    pub(crate) fn record_read_after_lock_requests(&self, count: usize) {
+        if count > 0 {
+            self.inner.locks_before_reads.fetch_max(count, Ordering::Relaxed);
         }
     }
 
@@ -85,7 +90,7 @@ impl Txn {
     pub(crate) fn does_lock_protect_read(&self, locks: &HeldRowLocks, key: &[u8]) -> bool {
         let count = self.inner.locks_before_reads.load(Ordering::Relaxed);
         count > 0
-            && locks.is_among_first_requests(key, count as usize)
+            && locks.is_among_first_requests(key, count)
             && !self.client().has_planted_bug(Planted::UnguardedReadUnderLock)
     }
 

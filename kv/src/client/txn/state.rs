@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -49,7 +49,7 @@ pub(crate) struct SharedTxnState {
     /// Whether the transaction may have read at a later snapshot than its first.
     pub(crate) has_renewed_snapshot: AtomicBool,
     /// See `Txn::record_read_under_locks`.
-    pub(super) locks_before_reads: AtomicU32,
+    pub(super) locks_before_reads: AtomicUsize,
     pub(crate) state: Mutex<MutableTxnState>,
     /// Ensures that only one batch of writes is spilled to the stores at a time.
     pub(crate) spill_mutex: tokio::sync::Mutex<()>,
