@@ -251,8 +251,7 @@ impl Txn {
             *seen_ts = if trusts_locks { u64::MAX } else { commit_ts_at_lock.0.max(1) };
             spilled.max_locked_row_commit_ts = spilled.max_locked_row_commit_ts.max(commit_ts_at_lock);
             locked_keys.push((key.clone(), *allows_key_share));
-            let is_guarded = state.keys_needing_lock_check.remove(key) || state.verifies_locks_on_spill;
-            if is_guarded || self.does_lock_protect_read(&state.locks, key) {
+            if state.keys_needing_lock_check.remove(key) || state.verifies_locks_on_spill {
                 locks_to_verify.push(state.locks.lock_to_verify(key));
             }
         }
@@ -295,6 +294,7 @@ impl Txn {
             self.rollback();
             return Err(error);
         }
+        Box::pin(self.verify_locks_that_protect_reads(&batch)).await.inspect_err(|_| self.rollback())?;
 
         // The stored locks now protect the rows, so their row locks can go. One that was upgraded meanwhile is
         // stronger than its stored lock, and stays.
@@ -312,6 +312,19 @@ impl Txn {
         };
         self.inner.client.release_row_locks_and_wait(self.inner.start_ts, released).await;
         Ok(())
+    }
+
+    /// Verifies the row locks of a stored `batch` on which a read may rely. They are chosen only now: the transaction may
+    /// have read while the batch was in flight, or released some for a rollback to a savepoint.
+    async fn verify_locks_that_protect_reads(&self, batch: &SpillBatch) -> Result<(), Error> {
+        let is_verified = |key: &Bytes| batch.locks_to_verify.binary_search_by(|lock| lock.key.cmp(key)).is_ok();
+        let locks = {
+            let state = self.state()?;
+            let keys = batch.locked_keys.iter().map(|(key, _)| key);
+            let keys = keys.filter(|key| self.does_lock_protect_read(&state.locks, key) && !is_verified(key));
+            Vec::from_iter(keys.map(|key| state.locks.lock_to_verify(key)))
+        };
+        self.client().verify_row_locks(self.start_ts(), locks, self.client().new_operation_deadline()).await
     }
 
     /// Undoes the spilled writes of generations after `keep`, for a rollback to a savepoint.
