@@ -183,8 +183,8 @@ impl Txn {
                 self.shrink_row_lock_memory().await?;
             }
 
-            // An absent row gets no lock, so its absence is a plain read.
-            if !lock.absent && rows.iter().any(|row| row.value.is_none()) {
+            // A probe and an absent row keep no lock, so they are plain reads.
+            if lock.mode == RowLockMode::Probe || (!lock.absent && rows.iter().any(|row| row.value.is_none())) {
                 self.record_read_under_locks();
             }
             Ok(rows)

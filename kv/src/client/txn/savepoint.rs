@@ -34,6 +34,10 @@ impl Txn {
             let mut state = self.inner.state.lock();
             state.buffer.roll_back_to(&savepoint.buffer_savepoint);
             state.refund_write_quota(savepoint.max_quota_charge);
+            // The caller has seen the rows that it now unlocks, unless they are those of a speculation.
+            if !self.is_speculating && state.lock_request_count() > savepoint.lock_request_count {
+                self.record_read_after_lock_requests(savepoint.lock_request_count);
+            }
             state.spill_state.is_some()
         };
 
