@@ -91,6 +91,38 @@ async fn lose_lock(txn: &Txn) {
     txn.client().release_row_locks_and_wait(txn.start_ts(), [(STORE, vec![PARENT_KEY])].into()).await;
 }
 
+/// The next owner of a lost lock may have changed what was read under it, and left no version in the locked row.
+#[tokio::test]
+async fn a_written_row_must_keep_its_lock_only_if_a_later_read_relies_on_it() {
+    let lock = |mode| RowLock { mode, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() };
+    let other_row = [Bytes::from_static(b"f")];
+    for read in ["none", "get", "probe", "rolled back lock", "get before a spill"] {
+        for is_lost in [false, true] {
+            let (_local, client, _) = start_store(PlantedSlot::default()).await;
+            let txn = lock_parent(&client, RowLockMode::KeyWrite).await;
+            let later = txn.at_fresh_snapshot();
+            match read {
+                "none" => {}
+                "probe" => _ = later.lock_rows(&other_row, &lock(RowLockMode::Probe)).await.unwrap(),
+                "rolled back lock" => {
+                    let savepoint = txn.savepoint();
+                    later.lock_rows(&other_row, &lock(RowLockMode::Update)).await.unwrap();
+                    txn.roll_back_to(&savepoint).await.unwrap();
+                }
+                _ => _ = later.get(&other_row[0]).await.unwrap(),
+            }
+            txn.put(PARENT_KEY, "2").unwrap();
+            if is_lost {
+                lose_lock(&txn).await;
+            }
+
+            let spilled = if read == "get before a spill" { txn.spill().await } else { Ok(()) };
+            let has_committed = spilled.is_ok() && commit(&txn, CommitTsFloor::Pd).await.is_ok();
+            assert_eq!(has_committed, !is_lost || read == "none", "{read}, lost: {is_lost}");
+        }
+    }
+}
+
 /// The lease of the parent row's lock proves that it is held. Only after the lease has expired is a check sent.
 #[tokio::test]
 async fn a_child_commits_without_a_check_while_its_lease_is_unexpired() {
