@@ -123,6 +123,17 @@ async fn a_written_row_must_keep_its_lock_only_if_a_later_read_relies_on_it() {
     }
 }
 
+#[tokio::test]
+async fn a_commit_that_waits_keeps_its_row_locks_alive() {
+    let (_local, client, rpc) = start_store(PlantedSlot::default()).await;
+    let txn = lock_parent(&client, RowLockMode::KeyWrite).await;
+    txn.at_fresh_snapshot().get(CHILD_ROW_KEYS[0]).await.unwrap();
+    txn.put(PARENT_KEY, "2").unwrap();
+
+    *rpc.prewrite_delay.lock() = ClientConfig::default().lock_ttl * 2;
+    commit(&txn, CommitTsFloor::Pd).await.unwrap();
+}
+
 /// The lease of the parent row's lock proves that it is held. Only after the lease has expired is a check sent.
 #[tokio::test]
 async fn a_child_commits_without_a_check_while_its_lease_is_unexpired() {

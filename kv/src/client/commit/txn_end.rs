@@ -166,7 +166,7 @@ impl Txn {
         state.has_ended = true;
         Ok(CommitInput {
             mutations: state.buffer.take_mutations(),
-            locks: std::mem::take(&mut state.locks),
+            locks: state.locks.take_for_commit(),
             guarded_keys: std::mem::take(&mut state.keys_needing_lock_check),
             tracked_reads: state.tracked_reads.take(),
             spill_state: state.spill_state.take(),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use proto::{KeyRange, StoreId, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
+use smallvec::SmallVec;
 
 use crate::concurrency::{latch, row_locks::LockScope};
 
@@ -36,6 +37,8 @@ pub(crate) struct HeldRowLocks {
     pack_ranges_by_anchor: BTreeMap<Bytes, KeyRange>,
     /// A Bloom filter of the rows whose locks a delayed request of this transaction could still release or weaken.
     unleasable_rows_bloom_filter: u128,
+    /// The stores of the locks that the commit has taken out.
+    committing_stores: SmallVec<StoreId, 4>,
     pub(super) values: LockedValues,
 }
 
@@ -387,7 +390,19 @@ impl HeldRowLocks {
 
     /// Returns the stores that hold the transaction's row locks.
     pub(crate) fn stores(&self) -> BTreeSet<StoreId> {
-        self.locks_by_key.values().map(|row| row.store).collect()
+        self.locks_by_key.values().map(|row| row.store).chain(self.committing_stores.iter().copied()).collect()
+    }
+
+    /// Takes all locks out for the commit. Their stores stay known, because a commit that has to wait needs heartbeats
+    /// until it has proved its locks.
+    pub(crate) fn take_for_commit(&mut self) -> HeldRowLocks {
+        let locks = std::mem::take(self);
+        for row in locks.locks_by_key.values() {
+            if !self.committing_stores.contains(&row.store) {
+                self.committing_stores.push(row.store);
+            }
+        }
+        locks
     }
 
     /// Returns the store that a row's lock was last requested from.
