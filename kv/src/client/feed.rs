@@ -20,12 +20,11 @@ use raftstore::Instant;
 
 use super::{
     locks::resolver::{LOCKS_PER_RESOLVE_BATCH, TxnOutcome},
-    routing::{Backoff, Deadline, backoff::FIRST_ATTEMPT_TIMEOUT, unexpected_key_error, unexpected_response_error},
+    routing::{Backoff, Deadline, backoff::FIRST_ATTEMPT_TIMEOUT, fail_if_refused, response_of},
     txn::active_timestamps::TimestampGuard,
 };
 use crate::{
     Client, Error,
-    error::KeyErrorClass,
     feed::{
         Change, FeedOptions, FeedQuery,
         progress::{FetchedChanges, HibernatedLeaderCheck},
@@ -278,9 +277,7 @@ impl ChangeIntervalReader {
         let Some(first) = self.remaining_query.ranges.iter().next() else { return Ok(()) };
         let request = FeedRequest::from(&self.remaining_query);
         let (_, reply) = self.client.call(&first.start, deadline, || Body::Feed(request.clone())).await?;
-        let Some(kv_response::Body::Feed(response)) = reply.response.body else {
-            return Err(unexpected_response_error("change feed"));
-        };
+        let response = response_of!(reply, Feed)?;
 
         for page in fail_on_key_error(response)?.pages {
             round.add_page(page, &mut self.remaining_query.ranges);
@@ -315,8 +312,5 @@ impl ChangeIntervalReader {
 }
 
 fn fail_on_key_error(mut response: FeedResponse) -> Result<FeedResponse, Error> {
-    match response.error.take() {
-        Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
-        None => Ok(response),
-    }
+    fail_if_refused(response.error.take()).map(|()| response)
 }

@@ -12,7 +12,7 @@ use proto::{
 use super::{
     commit::driver::MAX_REQUEST_BYTES,
     locks::resolver::LockResolveState,
-    routing::{Backoff, ReadSource, Route, unexpected_key_error, unexpected_response_error},
+    routing::{Backoff, ReadSource, Route, response_of, unexpected_key_error, unexpected_response_error},
 };
 use crate::{Client, Error, ScanOptions, SortedRun, SortedRunBuilder, Txn, error::KeyErrorClass};
 
@@ -210,9 +210,7 @@ impl Client {
             }
 
             let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? else { continue };
-            let Some(kv_response::Body::Load(response)) = reply.response.body else {
-                return Err(unexpected_response_error("load"));
-            };
+            let response = response_of!(reply, Load)?;
 
             match response.error.map(KeyErrorClass::from) {
                 None => {

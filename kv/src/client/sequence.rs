@@ -3,10 +3,10 @@
 use futures::future::BoxFuture;
 use proto::{
     KeyRange,
-    wire::{FlushSequencesRequest, SequenceRequest, SequenceState, kv_request::Body, kv_response},
+    wire::{FlushSequencesRequest, SequenceRequest, SequenceState, kv_request::Body},
 };
 
-use super::routing::{Backoff, ReadSource, unexpected_key_error, unexpected_response_error};
+use super::routing::{Backoff, ReadSource, response_of, unexpected_key_error};
 use crate::{Client, Error, error::KeyErrorClass};
 
 impl Client {
@@ -18,9 +18,7 @@ impl Client {
             let mut backoff = Backoff::ROUTING;
             loop {
                 let (_, reply) = self.call(&request.key, deadline, || Body::Sequence(request.clone())).await?;
-                let Some(kv_response::Body::Sequence(response)) = reply.response.body else {
-                    return Err(unexpected_response_error("sequence"));
-                };
+                let response = response_of!(reply, Sequence)?;
 
                 match response.error.map(KeyErrorClass::from) {
                     None => {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use proto::{
     KeyRange, Timestamp, keyspace,
-    wire::{FindLocksRequest, LockRecord, UnsafeDeleteRangeRequest, kv_request::Body, kv_response},
+    wire::{FindLocksRequest, LockRecord, UnsafeDeleteRangeRequest, kv_request::Body},
 };
 
 use super::hibernated_regions;
@@ -15,9 +15,8 @@ use crate::{
     Client, Error, Job, JobKind,
     client::{
         locks::resolver::LockResolveState,
-        routing::{ReadSource, unexpected_key_error, unexpected_response_error},
+        routing::{ReadSource, fail_if_refused, response_of},
     },
-    error::KeyErrorClass,
 };
 
 /// The pause between two requests of a scan for old locks. Each request may wake a hibernating region, and the pause
@@ -153,12 +152,8 @@ impl Client {
                 body,
             )
             .await?;
-        let Some(kv_response::Body::FindLocks(response)) = reply.response.body else {
-            return Err(unexpected_response_error("find locks"));
-        };
-        if let Some(error) = response.error {
-            return Err(unexpected_key_error(KeyErrorClass::from(error)));
-        }
+        let response = response_of!(reply, FindLocks)?;
+        fail_if_refused(response.error)?;
 
         // Take only the first lock of each transaction: `resolve_lock_or_wait` also resolves that transaction's locks
         // on later keys.

@@ -2,12 +2,12 @@
 
 use proto::{
     KeyRange,
-    wire::{SizeRequest, kv_request::Body, kv_response},
+    wire::{SizeRequest, kv_request::Body},
 };
 
 use crate::{
     Client, Error,
-    client::routing::{ReadSource, unexpected_key_error, unexpected_response_error},
+    client::routing::{ReadSource, fail_if_refused, response_of},
 };
 
 impl Client {
@@ -51,12 +51,8 @@ impl Client {
             .call_first_region_of_range(range, reverse, ReadSource::Leader, self.new_operation_deadline(), request)
             .await?;
 
-        let Some(kv_response::Body::Size(size)) = reply.response.body else {
-            return Err(unexpected_response_error("size"));
-        };
-        if let Some(error) = size.error {
-            return Err(unexpected_key_error(error.into()));
-        }
+        let size = response_of!(reply, Size)?;
+        fail_if_refused(size.error)?;
         Ok((part, size.bytes))
     }
 }

@@ -34,8 +34,8 @@ use crate::{
     client::{
         locks::resolver::LockResolveState,
         routing::{
-            AttemptOutcome, Backoff, Deadline, LARGE_WRITE_KEYS, Route, backoff::timeout_for_attempt,
-            unexpected_key_error, unexpected_response_error, write_timeout,
+            AttemptOutcome, Backoff, Deadline, LARGE_WRITE_KEYS, Route, backoff::timeout_for_attempt, fail_if_refused,
+            response_of, unexpected_key_error, write_timeout,
         },
         serializable::validate::ValidationParams,
     },
@@ -462,9 +462,7 @@ impl CommitDriver {
             Err(event) => return Ok(event),
         };
 
-        let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
-            return Err(unexpected_response_error("prewrite"));
-        };
+        let response = response_of!(reply, Prewrite)?;
         self.event_for_prewrite_response(id, response, is_async, !reads.is_empty(), deadline).await
     }
 
@@ -568,7 +566,7 @@ impl CommitDriver {
             Err(event) => return Ok(event),
         };
 
-        match parse_commit_reply(reply)? {
+        match response_of!(reply, Commit)?.error.map(KeyErrorClass::from) {
             None => Ok(Event::Committed(id)),
             Some(KeyErrorClass::CommitTsTooLow(_)) => Ok(Event::CommitTsTooLow(id)),
             Some(KeyErrorClass::TxnNotFound) => Err(Error::Aborted),
@@ -623,16 +621,11 @@ impl CommitDriver {
         let request = || Body::Rollback(RollbackRequest { keys: keys.clone(), start_ts: self.params.start_ts.0 });
         let (_, reply) = self.params.client.call(&keys[0], deadline, request).await?;
 
-        let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
-            return Err(unexpected_response_error("rollback"));
-        };
+        let response = response_of!(reply, Rollback)?;
         if response.committed_ts != 0 {
             return Ok(Some(Timestamp(response.committed_ts)));
         }
-        match response.error {
-            Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
-            None => Ok(None),
-        }
+        fail_if_refused(response.error).map(|()| None)
     }
 
     /// Spawns the cleanup that follows a known outcome, as bulk work if the transaction is large.
@@ -719,7 +712,7 @@ impl CommitDriver {
             let Some(reply) = self.params.client.reply_or_back_off(attempt, &mut backoff, deadline).await? else {
                 continue;
             };
-            if let Some(refusal) = parse_commit_reply(reply)? {
+            if let Some(refusal) = response_of!(reply, Commit)?.error.map(KeyErrorClass::from) {
                 return Err(unexpected_key_error(refusal));
             }
             run.start = head.end;
@@ -760,12 +753,5 @@ fn has_written_nothing(attempt: &AttemptOutcome) -> bool {
             Some(kv_response::Body::Commit(response)) => response.error.is_some(),
             _ => false,
         },
-    }
-}
-
-fn parse_commit_reply(reply: Reply) -> Result<Option<KeyErrorClass>, Error> {
-    match reply.response.body {
-        Some(kv_response::Body::Commit(response)) => Ok(response.error.map(KeyErrorClass::from)),
-        _ => Err(unexpected_response_error("commit")),
     }
 }

@@ -4,24 +4,17 @@
 use bytes::Bytes;
 use proto::{
     KeyRange, Timestamp,
-    wire::{RowLockMode, RowLocksAction, RowLocksRequest, kv_request::Body, kv_response},
+    wire::{RowLockMode, RowLocksAction, RowLocksRequest, kv_request::Body},
 };
 
 use super::held_locks::LockToVerify;
 use crate::{
-    Client, Error, Reply, Txn,
-    client::routing::{Deadline, ReadSource, unexpected_response_error},
+    Client, Error, Txn,
+    client::routing::{Deadline, ReadSource, response_of},
 };
 
 /// Maximum bytes of the keys whose shared row locks are merged into one lock (a pack). They are sent in one message.
 const MAX_PACK_KEY_BYTES: usize = 1 << 20;
-
-fn parse_is_held_reply(reply: Reply) -> Result<bool, Error> {
-    match reply.response.body {
-        Some(kv_response::Body::RowLocks(answer)) => Ok(answer.held),
-        _ => Err(unexpected_response_error("pack of row locks")),
-    }
-}
 
 impl Txn {
     /// Merges the transaction's shared row locks into compact groups (packs), to save the client's memory. A group
@@ -51,7 +44,7 @@ impl Txn {
                 };
 
                 let (_, reply) = client.call(&anchor, client.new_operation_deadline(), request).await?;
-                if parse_is_held_reply(reply)? {
+                if response_of!(reply, RowLocks)?.held {
                     self.state()?.locks.replace_with_pack(anchor, keys, scope);
                 } else {
                     self.state()?.locks.cancel_request(&anchor);
@@ -82,7 +75,7 @@ impl Client {
         loop {
             let (part, reply) =
                 self.call_first_region_of_range(&rest, reverse, ReadSource::Leader, deadline, request).await?;
-            if !parse_is_held_reply(reply)? {
+            if !response_of!(reply, RowLocks)?.held {
                 return Err(Error::Conflict { key: part.start });
             }
             if part.end == rest.end {

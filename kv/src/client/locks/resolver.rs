@@ -19,13 +19,15 @@ use proto::{
     wire::{
         AsyncLock, CheckSecondariesRequest, CheckTxnRequest, CommitRequest, LockRecord, ResolveRequest,
         RollbackRequest, check_secondaries_response::Outcome as Found, check_txn_response::Outcome, kv_request::Body,
-        kv_response,
     },
 };
 
 use crate::{
-    Client, Error, Reply,
-    client::routing::{AttemptOutcome, Backoff, Deadline, unexpected_key_error, unexpected_response_error},
+    Client, Error,
+    client::routing::{
+        AttemptOutcome, Backoff, Deadline, fail_if_refused, response_of, unexpected_key_error,
+        unexpected_response_error,
+    },
     error::KeyErrorClass,
     planted::Planted,
 };
@@ -163,7 +165,7 @@ impl Client {
                 attempt => attempt,
             };
             if let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? {
-                return parse_resolve_reply(reply);
+                return fail_if_refused(response_of!(reply, Resolve)?.error);
             }
         };
 
@@ -211,9 +213,7 @@ impl Client {
         };
 
         let (_, reply) = self.call(primary, deadline, request).await?;
-        let Some(kv_response::Body::CheckTxn(check)) = reply.response.body else {
-            return Err(unexpected_response_error("transaction check"));
-        };
+        let check = response_of!(reply, CheckTxn)?;
         if let Some(error) = check.error {
             return match KeyErrorClass::from(error) {
                 KeyErrorClass::TxnNotFound => Ok(TxnOutcome::Absent),
@@ -259,9 +259,7 @@ impl Client {
         };
         let (_, reply) = self.call(primary, deadline, request).await?;
 
-        let Some(kv_response::Body::Commit(response)) = reply.response.body else {
-            return Err(unexpected_response_error("commit"));
-        };
+        let response = response_of!(reply, Commit)?;
         match response.error.map(KeyErrorClass::from) {
             None => Ok(TxnOutcome::Committed(Timestamp(response.commit_ts))),
             Some(KeyErrorClass::Error(Error::Aborted)) => Ok(TxnOutcome::RolledBack),
@@ -289,12 +287,8 @@ impl Client {
                 self.send_once(&route, Body::CheckSecondaries(request), backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? else { continue };
 
-            let Some(kv_response::Body::CheckSecondaries(check)) = reply.response.body else {
-                return Err(unexpected_response_error("check of secondaries"));
-            };
-            if let Some(error) = check.error {
-                return Err(unexpected_key_error(KeyErrorClass::from(error)));
-            }
+            let check = response_of!(reply, CheckSecondaries)?;
+            fail_if_refused(check.error)?;
             match check.outcome {
                 Some(Found::MinCommitTs(ts)) => commit_ts = commit_ts.max(Timestamp(ts)),
                 Some(Found::CommitTs(ts)) => return Ok(Some(Timestamp(ts))),
@@ -315,9 +309,7 @@ impl Client {
     ) -> Result<TxnOutcome, Error> {
         let request = || Body::Rollback(RollbackRequest { keys: vec![primary.clone()], start_ts: start_ts.0 });
         let (_, reply) = self.call(primary, deadline, request).await?;
-        let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
-            return Err(unexpected_response_error("rollback"));
-        };
+        let response = response_of!(reply, Rollback)?;
         match response.error {
             Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
             None if response.committed_ts != 0 => Ok(TxnOutcome::Committed(Timestamp(response.committed_ts))),
@@ -334,22 +326,12 @@ impl Client {
         deadline: Deadline,
     ) -> Result<(), Error> {
         let (_, reply) = self.call(&lock.key, deadline, || self.resolve_request(lock, commit_ts, neighbours)).await?;
-        parse_resolve_reply(reply)
+        fail_if_refused(response_of!(reply, Resolve)?.error)
     }
 
     fn resolve_request(&self, lock: &LockRecord, commit_ts: Timestamp, neighbours: u32) -> Body {
         let commit_ts = if self.has_planted_bug(Planted::DropSecondaryCommit) { Timestamp::ZERO } else { commit_ts };
         let keys = vec![lock.key.clone()];
         Body::Resolve(ResolveRequest { start_ts: lock.start_ts, commit_ts: commit_ts.0, keys, neighbours, range: None })
-    }
-}
-
-fn parse_resolve_reply(reply: Reply) -> Result<(), Error> {
-    let Some(kv_response::Body::Resolve(response)) = reply.response.body else {
-        return Err(unexpected_response_error("resolve"));
-    };
-    match response.error {
-        Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
-        None => Ok(()),
     }
 }

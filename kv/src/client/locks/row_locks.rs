@@ -27,7 +27,9 @@ use super::{
 };
 use crate::{
     Client, Error, OwnChange, Txn,
-    client::routing::{AttemptOutcome, Backoff, Deadline, unexpected_key_error, unexpected_response_error},
+    client::routing::{
+        AttemptOutcome, Backoff, Deadline, response_of, unexpected_key_error, unexpected_response_error,
+    },
     concurrency::row_locks::{LockScope, mode_needs_lock_lease},
     error::KeyErrorClass,
 };
@@ -486,9 +488,7 @@ impl Txn {
             return Ok(Vec::new());
         };
 
-        let Some(kv_response::Body::LockRows(response)) = reply.response.body else {
-            return Err(unexpected_response_error("row lock"));
-        };
+        let response = response_of!(reply, LockRows)?;
         // The store is responsive, so renew the deadline: a lock wait may take any time.
         retry.deadline = client.new_operation_deadline();
         retry.snapshot_ts = response.snapshot_ts;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use proto::{
     Timestamp,
-    wire::{GetRequest, GetResponse, KeyValue, OwnWrites, kv_request::Body, kv_response},
+    wire::{GetRequest, GetResponse, KeyValue, OwnWrites, kv_request::Body},
 };
 
 use super::statement_cache::{IndexLookup, ReadBarrier};
@@ -13,7 +13,8 @@ use crate::{
     client::{
         locks::resolver::LockResolveState,
         routing::{
-            AttemptOutcome, Backoff, Deadline, ReadSource, Route, unexpected_key_error, unexpected_response_error,
+            AttemptOutcome, Backoff, Deadline, ReadSource, Route, response_of, unexpected_key_error,
+            unexpected_response_error,
         },
     },
     error::KeyErrorClass,
@@ -239,9 +240,7 @@ impl Client {
 
 /// Returns the response of a reply, or the store's refusal. Fails if the reply is of another kind.
 pub(super) fn parse_get_reply(reply: Reply) -> Result<Result<GetResponse, KeyErrorClass>, Error> {
-    let Some(kv_response::Body::Get(mut response)) = reply.response.body else {
-        return Err(unexpected_response_error("get"));
-    };
+    let mut response = response_of!(reply, Get)?;
     match response.error.take() {
         Some(error) => Ok(Err(KeyErrorClass::from(error))),
         None => Ok(Ok(response)),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::{FutureExt, channel::oneshot, future::BoxFuture};
 use proto::{
     KeyRange, Timestamp,
-    wire::{KeyValue, NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response},
+    wire::{KeyValue, NearestSearch, ScanRequest, ScanResponse, kv_request::Body},
 };
 
 use super::{point::PointReadOptions, spans::SpanOptions};
@@ -16,7 +16,7 @@ use crate::{
         commit::spill::batches::VisibleSpilledWrites,
         fill_sources::fill::FillSize,
         locks::resolver::LockResolveState,
-        routing::{ReadSource, unexpected_key_error, unexpected_response_error},
+        routing::{ReadSource, response_of, unexpected_key_error},
         speculation::run::speculation_failed_error,
         txn::{read_ts::LazyReadTs, state::SharedTxnState},
         write::buffer::BufferLookup,
@@ -329,9 +329,7 @@ async fn fetch_page(client: &Client, request: ScanRequest, mut source: ReadSourc
             client.call_first_region_of_range(&filled_range, request.reverse, source, deadline, body).await?;
 
         let chunk = reply.chunk;
-        let Some(kv_response::Body::Scan(mut response)) = reply.response.body else {
-            return Err(unexpected_response_error("scan"));
-        };
+        let mut response = response_of!(reply, Scan)?;
 
         match response.error.take().map(KeyErrorClass::from) {
             None => {}

@@ -13,4 +13,6 @@ pub(super) mod stores;
 
 pub(super) use backoff::{Backoff, LARGE_WRITE_KEYS, write_timeout};
 pub(super) use region_map::Route;
-pub(super) use route::{AttemptOutcome, Deadline, ReadSource, unexpected_key_error, unexpected_response_error};
+pub(super) use route::{
+    AttemptOutcome, Deadline, ReadSource, fail_if_refused, response_of, unexpected_key_error, unexpected_response_error,
+};

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use proto::{
     KeyRange, PROTOCOL_VERSION, Region, StoreId, Term,
-    wire::{KvRequest, NewestReads, RegionStatus, RequestHeader, kv_request::Body, region_error::Kind},
+    wire::{KeyError, KvRequest, NewestReads, RegionStatus, RequestHeader, kv_request::Body, region_error::Kind},
 };
 use raftstore::Instant;
 
@@ -448,6 +448,22 @@ impl Client {
 /// Returns the error for a response whose type does not match the request.
 pub(crate) fn unexpected_response_error(description: &str) -> Error {
     Error::Corrupt(format!("the answer to a {description} request is of another kind"))
+}
+
+/// Takes the response of this kind out of a [`Reply`]. Gives an error if the reply is of another kind.
+macro_rules! response_of {
+    ($reply:ident, $kind:ident) => {
+        match $reply.response.body {
+            Some(proto::wire::kv_response::Body::$kind(response)) => Ok(response),
+            _ => Err($crate::client::routing::unexpected_response_error(stringify!($kind))),
+        }
+    };
+}
+pub(crate) use response_of;
+
+/// Fails if a response has an `error`. For a request whose caller handles no kind of key error.
+pub(crate) fn fail_if_refused(error: Option<KeyError>) -> Result<(), Error> {
+    error.map_or(Ok(()), |error| Err(unexpected_key_error(error.into())))
 }
 
 /// Converts a store's key error into the final error for the caller. Kinds that the request should never get become

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use proto::{
     KeyRange, RegionId, Timestamp,
-    wire::{ValidateRequest, kv_request::Body, kv_response},
+    wire::{ValidateRequest, kv_request::Body},
 };
 
 use crate::{
     Client, Error,
     client::{
         locks::resolver::LockResolveState,
-        routing::{Backoff, Deadline, unexpected_key_error, unexpected_response_error},
+        routing::{Backoff, Deadline, response_of, unexpected_key_error},
     },
     error::KeyErrorClass,
 };
@@ -123,9 +123,7 @@ impl Client {
 
             let attempt = self.send_once(&route, Body::Validate(request), backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.reply_or_back_off(attempt, &mut backoff, deadline).await? else { continue };
-            let Some(kv_response::Body::Validate(response)) = reply.response.body else {
-                return Err(unexpected_response_error("validation"));
-            };
+            let response = response_of!(reply, Validate)?;
 
             // From here on, only an earlier change matters.
             if let Some(change) = response.first_change {

@@ -37,7 +37,7 @@ use crate::{
     client::{
         commit::{gate::CommitGate, params::SerializableReads},
         locks::{held_locks::LockToVerify, resolver::TxnOutcome},
-        routing::{Deadline, unexpected_key_error, unexpected_response_error},
+        routing::{Deadline, response_of, unexpected_key_error, unexpected_response_error},
         serializable::validate::ValidationParams,
         write::buffer::NEWEST_GENERATION,
     },
@@ -433,9 +433,7 @@ impl Client {
             };
             let (_, reply) = self.call(&txn.primary, self.new_operation_deadline(), request).await.map_err(unknown)?;
 
-            let Some(kv_response::Body::Commit(response)) = reply.response.body else {
-                return Err(unexpected_response_error("commit"));
-            };
+            let response = response_of!(reply, Commit)?;
             match response.error.map(KeyErrorClass::from) {
                 None => Ok(Some(Timestamp(response.commit_ts))),
                 Some(KeyErrorClass::Error(Error::Aborted) | KeyErrorClass::TxnNotFound) => Ok(None),

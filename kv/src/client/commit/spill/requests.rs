@@ -26,8 +26,8 @@ use crate::{
         commit::driver::{MAX_PARALLEL_LARGE_REQUESTS, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS},
         locks::resolver::{LockResolveState, TxnOutcome},
         routing::{
-            AttemptOutcome, Backoff, Deadline, LARGE_WRITE_KEYS, ReadSource, Route, unexpected_key_error,
-            unexpected_response_error, write_timeout,
+            AttemptOutcome, Backoff, Deadline, LARGE_WRITE_KEYS, ReadSource, Route, fail_if_refused, response_of,
+            unexpected_key_error, write_timeout,
         },
     },
     error::KeyErrorClass,
@@ -189,9 +189,7 @@ impl SpilledLocksGuard {
         let Some(reply) = client.reply_or_back_off(attempt, backoff, *deadline).await? else {
             return Ok(PrewriteAttemptOutcome::Retry { is_lost });
         };
-        let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
-            return Err(unexpected_response_error("prewrite"));
-        };
+        let response = response_of!(reply, Prewrite)?;
         // A store that also serves short transactions asks for smaller requests.
         self.store_wants_small_requests.store(response.is_paced, Ordering::Relaxed);
         Ok(PrewriteAttemptOutcome::Answered(response))
@@ -203,9 +201,8 @@ impl SpilledLocksGuard {
             Body::DropGenerations(DropGenerationsRequest { start_ts: self.start_ts.0, keep, spill, range: Some(range) })
         };
         self.client
-            .send_for_each_range(self.spilled_ranges(), request, |reply| match reply.response.body {
-                Some(kv_response::Body::DropGenerations(answer)) => Ok((answer.error, answer.resume_key)),
-                _ => Err(unexpected_response_error("dropping of generations")),
+            .send_for_each_range(self.spilled_ranges(), request, |reply| {
+                response_of!(reply, DropGenerations).map(|answer| (answer.error, answer.resume_key))
             })
             .await
     }
@@ -326,9 +323,8 @@ impl Client {
                 ..ResolveRequest::default()
             })
         };
-        self.send_for_each_range(ranges, request, |reply| match reply.response.body {
-            Some(kv_response::Body::Resolve(answer)) => Ok((answer.error, answer.resume_key)),
-            _ => Err(unexpected_response_error("resolve")),
+        self.send_for_each_range(ranges, request, |reply| {
+            response_of!(reply, Resolve).map(|answer| (answer.error, answer.resume_key))
         })
         .await
     }
@@ -352,9 +348,7 @@ impl Client {
                     self.call_first_region_of_range(&rest, reverse, ReadSource::Leader, deadline, body).await?;
 
                 let (error, resume_key) = answer(reply)?;
-                if let Some(error) = error {
-                    return Err(unexpected_key_error(KeyErrorClass::from(error)));
-                }
+                fail_if_refused(error)?;
 
                 let next = if resume_key.is_empty() { part.end } else { resume_key };
                 if next.is_empty() || next >= rest.end {
