@@ -28,7 +28,7 @@ use proto::{
 use serde_json::{Value, json};
 use syntax::{AsOfTime, PastTime};
 use tools::{
-    output::{Output, Table},
+    output::{Output, Table, render_fields},
     remote::{EndpointOptions, describe_status},
     units::{DURATION_MAX, parse_duration, parse_lifetime},
 };
@@ -340,16 +340,9 @@ fn window_bounds(window: Option<(Timestamp, Timestamp)>, history: &ClockHistory)
     [json!(window.map(|(from, _)| time_text(from, history))), json!(window.map(|(_, to)| time_text(to, history)))]
 }
 
-fn render(fields: impl IntoIterator<Item = (&'static str, Value)>, output: Output) -> String {
-    let (columns, values): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
-    let mut table = Table::new(&columns);
-    table.row(values);
-    table.render_one(output)
-}
-
 fn render_restore_outcome(plan: &RestorePlan, outcome: &str, output: Output) -> String {
     let more = [("time", json!(time_text(plan.ts, &plan.clock_history))), ("outcome", json!(outcome))];
-    render(COLUMNS.into_iter().zip(manifest_row(&plan.manifest, &plan.clock_history)).chain(more), output)
+    render_fields(COLUMNS.into_iter().zip(manifest_row(&plan.manifest, &plan.clock_history)).chain(more), output)
 }
 
 fn render_schedule(state: &BackupScheduleState, history: &ClockHistory, output: Output) -> String {
@@ -378,7 +371,7 @@ fn render_schedule(state: &BackupScheduleState, history: &ClockHistory, output: 
         ("error", json!(status.error)),
         ("warning", json!(status.warning)),
     ];
-    render(fields, output)
+    render_fields(fields, output)
 }
 
 /// Takes, verifies, lists or schedules backups.
@@ -393,7 +386,7 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
             let trigger = Trigger::Command { full_speed: options.full_speed };
             let (manifest, written) = backup::take(&nodes, &storage, trigger).await?;
             let row = manifest_row(&manifest, &manifest.clock_history);
-            Ok(render(COLUMNS.into_iter().zip(row).chain([("new_bytes", json!(written))]), output))
+            Ok(render_fields(COLUMNS.into_iter().zip(row).chain([("new_bytes", json!(written))]), output))
         }
         Some(BackupCommand::Verify(source)) => {
             let (storage, ts) = source.open(key).await?;
@@ -417,7 +410,7 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
         Some(BackupCommand::RotateKey { place }) => {
             let source = key.source()?.context("name the new and the old key with --key-file or --key-command")?;
             let fingerprint = Storage::rotate_master_key(place, source).await?;
-            Ok(render([("master_key", json!(fingerprint)), ("outcome", json!("rotated"))], output))
+            Ok(render_fields([("master_key", json!(fingerprint)), ("outcome", json!("rotated"))], output))
         }
         Some(BackupCommand::Schedule(verb)) => {
             let nodes = discover_nodes(&options.remote).await?;
@@ -430,7 +423,7 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
                 ScheduleCommand::Show => {}
                 ScheduleCommand::Remove => {
                     nodes.set_schedule(None).await?;
-                    return Ok(render([("outcome", json!("removed"))], output));
+                    return Ok(render_fields([("outcome", json!("removed"))], output));
                 }
             }
             let state = nodes.schedule().await?.context("the cluster has no backup schedule")?;
@@ -456,7 +449,7 @@ fn render_promotion(state: &StandbyState, output: Output) -> String {
         ("timestamp", json!(Timestamp(state.position).to_string())),
         ("outcome", json!("promoted")),
     ];
-    render(fields, output)
+    render_fields(fields, output)
 }
 
 /// Makes a standby writable.

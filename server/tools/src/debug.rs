@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use crate::{
     ctl,
-    output::Output,
+    output::{Output, Table},
     remote::{EndpointOptions, describe_status},
 };
 
@@ -108,8 +108,8 @@ impl Bundle {
         let operators = ctl::message(client.list_operators(request).await)?.operators;
 
         let files = [
-            ("status", ctl::cluster::last_status_table(&status).render_one(Output::Json)),
-            ("stores", ctl::store::stores_table(&status.stores).render(Output::Json)),
+            ("status", ctl::cluster::render_last_status(&status, Output::Json)),
+            ("stores", Table::of(&status.stores, ctl::store::COLUMNS).render(Output::Json)),
             ("regions", format!("{:#}\n", Value::from_iter(regions.iter().map(region_json)))),
             ("operators", format!("{:#}\n", Value::from_iter(operators.iter().map(operator_json)))),
         ];

@@ -13,6 +13,15 @@ pub enum Output {
     Json,
 }
 
+/// The name of a column, and the function that gives its value for an item.
+pub type Column<T> = (&'static str, fn(&T) -> Value);
+
+/// Renders the named values of one thing: as a JSON object, or as one line per value.
+pub fn render_fields(fields: impl IntoIterator<Item = (&'static str, Value)>, output: Output) -> String {
+    let (columns, values): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
+    Table { columns, rows: vec![values] }.render_one(output)
+}
+
 /// Rows with named columns.
 pub struct Table {
     columns: Vec<&'static str>,
@@ -23,6 +32,11 @@ impl Table {
     /// Creates an empty table with these column names.
     pub fn new(columns: &[&'static str]) -> Self {
         Table { columns: columns.to_vec(), rows: Vec::new() }
+    }
+    /// Creates a table with one row per item.
+    pub fn of<T>(items: &[T], columns: &[Column<T>]) -> Self {
+        let rows = items.iter().map(|item| columns.iter().map(|(_, value)| value(item)).collect()).collect();
+        Table { columns: columns.iter().map(|(name, _)| *name).collect(), rows }
     }
     /// Adds a row. Panics unless there is one value per column.
     pub fn row(&mut self, values: Vec<Value>) {

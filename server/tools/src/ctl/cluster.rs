@@ -18,7 +18,7 @@ use super::{
     Client, EndpointOptions, LOOK_AGAIN_AFTER, WaitOptions, describe_status, message, operation::Change, parse_timeout,
     utc_text,
 };
-use crate::output::{Output, Table};
+use crate::output::{Output, render_fields};
 
 /// The silence after which a store counts as absent. Stores send a heartbeat each second.
 const HEARTBEAT_PATIENCE: Duration = Duration::from_secs(2);
@@ -80,9 +80,8 @@ pub(super) async fn run(
 
 async fn confirm_time(client: &mut Client, output: Output) -> anyhow::Result<String> {
     let response = client.confirm_time(ConfirmTimeRequest {}).await.map_err(describe_status)?.into_inner();
-    let mut table = Table::new(&["time", "confirmed_jump_ms"]);
-    table.row(vec![json!(utc_text(response.time)), json!(ms_of(response.jump))]);
-    Ok(table.render_one(output))
+    let fields = [("time", json!(utc_text(response.time))), ("confirmed_jump_ms", json!(ms_of(response.jump)))];
+    Ok(render_fields(fields, output))
 }
 
 async fn purge(client: &mut Client, timeout: Duration, output: Output) -> anyhow::Result<String> {
@@ -105,18 +104,15 @@ async fn purge(client: &mut Client, timeout: Duration, output: Output) -> anyhow
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
     }
 
-    let mut table = Table::new(&["purged_until", "objects"]);
-    table.row(vec![json!(Timestamp(first.until).to_string()), json!(first.remaining)]);
-    Ok(table.render_one(output))
+    let fields = [("purged_until", json!(Timestamp(first.until).to_string())), ("objects", json!(first.remaining))];
+    Ok(render_fields(fields, output))
 }
 
 async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output) -> anyhow::Result<String> {
     let patience = WaitOptions { no_wait: false, timeout };
     Change::FinalizeUpgrade.make(client, patience, "the new cluster version is not active").await?;
 
-    let mut table = Table::new(&["cluster_version"]);
-    table.row(vec![json!(fetch_status(client).await?.version)]);
-    Ok(table.render_one(output))
+    Ok(render_fields([("cluster_version", json!(fetch_status(client).await?.version))], output))
 }
 
 pub(super) async fn run_pd(client: &mut Client, verb: &PdCommand, output: Output) -> anyhow::Result<String> {
@@ -137,55 +133,37 @@ async fn show_status(client: &mut Client, output: Output) -> anyhow::Result<Stri
         let absent = absent_stores(&status, waited);
         let are_all_long_silent = absent == absent_stores(&status, waited + HEARTBEAT_PATIENCE);
         if are_all_long_silent || waited >= HEARTBEAT_PATIENCE {
-            return Ok(status_table(&status, &absent).render_one(output));
+            return Ok(render_status(&status, &absent, output));
         }
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
     }
 }
 
 /// Returns the status as one response shows it, without waiting for the next heartbeats.
-pub(crate) fn last_status_table(status: &Cluster) -> Table {
-    status_table(status, &absent_stores(status, HEARTBEAT_PATIENCE))
+pub(crate) fn render_last_status(status: &Cluster, output: Output) -> String {
+    render_status(status, &absent_stores(status, HEARTBEAT_PATIENCE), output)
 }
 
-fn status_table(status: &Cluster, absent_stores: &[u64]) -> Table {
-    let mut table = Table::new(&[
-        "cluster_id",
-        "ready",
-        "serves_sql",
-        "stores",
-        "absent_stores",
-        "regions",
-        "regions_without_leader",
-        "replicas_to_rebuild",
-        "pd_leader_store",
-        "pd_term",
-        "last_timestamp",
-        "time",
-        "unconfirmed_jump_ms",
-        "gc_safe_point",
-        "cluster_version",
-        "encryption",
-    ]);
-    table.row(vec![
-        json!(status.id),
-        json!(status.ready && absent_stores.is_empty()),
-        json!(status.serves_sql),
-        json!(status.stores.len()),
-        json!(absent_stores),
-        json!(status.region_count),
-        json!(status.regions_without_leader),
-        json!(status.replicas_to_rebuild),
-        json!(status.pd.map(|pd| pd.store_id)),
-        json!(status.pd_term),
-        json!(status.last_timestamp),
-        json!(utc_text(status.time)),
-        json!(ms_of(status.unconfirmed_jump)),
-        json!(status.gc_safe_point),
-        json!(status.version),
-        json!(status.encryption),
-    ]);
-    table
+fn render_status(status: &Cluster, absent_stores: &[u64], output: Output) -> String {
+    let fields = [
+        ("cluster_id", json!(status.id)),
+        ("ready", json!(status.ready && absent_stores.is_empty())),
+        ("serves_sql", json!(status.serves_sql)),
+        ("stores", json!(status.stores.len())),
+        ("absent_stores", json!(absent_stores)),
+        ("regions", json!(status.region_count)),
+        ("regions_without_leader", json!(status.regions_without_leader)),
+        ("replicas_to_rebuild", json!(status.replicas_to_rebuild)),
+        ("pd_leader_store", json!(status.pd.map(|pd| pd.store_id))),
+        ("pd_term", json!(status.pd_term)),
+        ("last_timestamp", json!(status.last_timestamp)),
+        ("time", json!(utc_text(status.time))),
+        ("unconfirmed_jump_ms", json!(ms_of(status.unconfirmed_jump))),
+        ("gc_safe_point", json!(status.gc_safe_point)),
+        ("cluster_version", json!(status.version)),
+        ("encryption", json!(status.encryption)),
+    ];
+    render_fields(fields, output)
 }
 
 /// Returns the ids of the stores that have replicas, and have sent PD no heartbeat within `duration`.
@@ -220,9 +198,12 @@ async fn wait_ready(
             Ok(cluster) if cluster.ready && cluster.serves_sql => {
                 let absent = absent_stores(&cluster, waited.min(HEARTBEAT_PATIENCE));
                 if absent.is_empty() || allows_absent {
-                    let mut table = Table::new(&["ready", "regions", "stores"]);
-                    table.row(vec![json!(true), json!(cluster.region_count), json!(cluster.stores.len())]);
-                    return Ok(table.render_one(output));
+                    let fields = [
+                        ("ready", json!(true)),
+                        ("regions", json!(cluster.region_count)),
+                        ("stores", json!(cluster.stores.len())),
+                    ];
+                    return Ok(render_fields(fields, output));
                 }
 
                 // Also a shorter timeout leaves the stores time for their next heartbeats.
@@ -271,12 +252,11 @@ async fn show_pd_leader(client: &mut Client, output: Output) -> anyhow::Result<S
     let s = fetch_status(client).await?;
     let peer = s.pd.context("no PD leader is known")?;
     let of_leader = s.stores.iter().find(|store| store.id == peer.store_id);
-    let mut table = Table::new(&["store", "peer", "term", "address"]);
-    table.row(vec![
-        json!(peer.store_id),
-        json!(peer.id),
-        json!(s.pd_term),
-        json!(of_leader.map(|store| store.address.as_str())),
-    ]);
-    Ok(table.render_one(output))
+    let fields = [
+        ("store", json!(peer.store_id)),
+        ("peer", json!(peer.id)),
+        ("term", json!(s.pd_term)),
+        ("address", json!(of_leader.map(|store| store.address.as_str()))),
+    ];
+    Ok(render_fields(fields, output))
 }

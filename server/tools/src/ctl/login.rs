@@ -8,7 +8,7 @@ use platform::admin_api::{ResetLoginRulesRequest, SetPasswordRequest};
 use serde_json::json;
 
 use super::{Client, describe_status};
-use crate::output::{Output, Table};
+use crate::output::{Output, render_fields};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LoginCommand {
@@ -34,9 +34,7 @@ pub(super) async fn run(client: &mut Client, verb: &LoginCommand, output: Output
         }
     };
 
-    let mut table = Table::new(&["outcome"]);
-    table.row(vec![json!(outcome)]);
-    Ok(table.render_one(output))
+    Ok(render_fields([("outcome", json!(outcome))], output))
 }
 
 fn read_password() -> anyhow::Result<String> {

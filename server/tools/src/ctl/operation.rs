@@ -18,7 +18,7 @@ use serde_json::json;
 use tonic::{Code, Response, Status};
 
 use super::{Client, LOOK_AGAIN_AFTER, WaitOptions, describe_status, message, parse_timeout, state_name, utc_text};
-use crate::output::{Output, Table};
+use crate::output::{Column, Output, Table};
 
 /// The longest wait of one call, after which the progress is shown.
 const ROUND: Duration = Duration::from_millis(500);
@@ -57,7 +57,7 @@ pub(super) async fn run(client: &mut Client, verb: &OperationCommand, output: Ou
     let operation = match verb {
         OperationCommand::List { all } => {
             let listed = message(client.list_operations(ListOperationsRequest { running_only: !all }).await)?;
-            return Ok(operations_table(&listed.operations).render(output));
+            return Ok(Table::of(&listed.operations, COLUMNS).render(output));
         }
         OperationCommand::Show { id } => message(client.get_operation(GetOperationRequest { id: id.clone() }).await)?,
         OperationCommand::Wait { id, timeout } => {
@@ -68,7 +68,7 @@ pub(super) async fn run(client: &mut Client, verb: &OperationCommand, output: Ou
             message(client.cancel_operation(CancelOperationRequest { id: id.clone() }).await)?
         }
     };
-    Ok(operations_table(&[operation]).render_one(output))
+    Ok(Table::of(&[operation], COLUMNS).render_one(output))
 }
 
 /// A request that starts an operation.
@@ -167,21 +167,14 @@ async fn wait(
     Ok(operation)
 }
 
-fn operations_table(operations: &[Operation]) -> Table {
-    let mut table =
-        Table::new(&["id", "method", "state", "started_at", "ended_at", "regions", "backup", "progress", "error"]);
-    for operation in operations {
-        table.row(vec![
-            json!(operation.id),
-            json!(operation.method),
-            json!(state_name(operation.state().as_str_name(), "OPERATION_STATE_")),
-            json!(utc_text(operation.start_time)),
-            json!(utc_text(operation.end_time)),
-            json!(operation.region_ids),
-            json!(operation.backup.as_ref().map(|backup| backup.id.to_string())),
-            json!(operation.progress),
-            json!(operation.error.as_ref().map(|error| &error.message)),
-        ]);
-    }
-    table
-}
+const COLUMNS: &[Column<Operation>] = &[
+    ("id", |operation| json!(operation.id)),
+    ("method", |operation| json!(operation.method)),
+    ("state", |operation| json!(state_name(operation.state().as_str_name(), "OPERATION_STATE_"))),
+    ("started_at", |operation| json!(utc_text(operation.start_time))),
+    ("ended_at", |operation| json!(utc_text(operation.end_time))),
+    ("regions", |operation| json!(operation.region_ids)),
+    ("backup", |operation| json!(operation.backup.as_ref().map(|backup| backup.id.to_string()))),
+    ("progress", |operation| json!(operation.progress)),
+    ("error", |operation| json!(operation.error.as_ref().map(|error| &error.message))),
+];

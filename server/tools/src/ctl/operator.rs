@@ -8,7 +8,7 @@ use platform::admin_api::{
 use serde_json::json;
 
 use super::{Client, message, state_name};
-use crate::output::{Output, Table};
+use crate::output::{Column, Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OperatorCommand {
@@ -54,12 +54,12 @@ pub(super) async fn run(client: &mut Client, verb: &OperatorCommand, output: Out
         OperatorCommand::List { all, region } => {
             let request = ListOperatorsRequest { include_ended: *all, region_id: region.unwrap_or(0), id: 0 };
             let listed = message(client.list_operators(request).await)?;
-            return Ok(operators_table(&listed.operators).render(output));
+            return Ok(Table::of(&listed.operators, COLUMNS).render(output));
         }
         OperatorCommand::Show { id } => find(client, *id).await?.with_context(|| format!("no operator {id}"))?,
         OperatorCommand::Cancel { id } => message(client.cancel_operator(CancelOperatorRequest { id: *id }).await)?,
     };
-    Ok(operators_table(&[operator]).render_one(output))
+    Ok(Table::of(&[operator], COLUMNS).render_one(output))
 }
 
 async fn find(client: &mut Client, id: u64) -> anyhow::Result<Option<Operator>> {
@@ -73,26 +73,20 @@ pub(super) async fn show_operators(client: &mut Client, ids: &[u64], output: Out
     for id in ids {
         found.extend(find(client, *id).await?);
     }
-    Ok(operators_table(&found).render(output))
+    Ok(Table::of(&found, COLUMNS).render(output))
 }
 
-fn operators_table(operators: &[Operator]) -> Table {
-    let mut table = Table::new(&["id", "region", "rule", "state", "age_ms", "done", "steps", "reason", "outcome"]);
-    for op in operators {
-        table.row(vec![
-            json!(op.id),
-            json!(op.region_id),
-            json!(op.rule),
-            json!(state_name(op.state().as_str_name(), "OPERATOR_STATE_")),
-            json!(ms_of(op.duration.or(op.age))),
-            json!(op.finished_steps),
-            json!(op.steps),
-            json!(op.reason),
-            json!(op.outcome),
-        ]);
-    }
-    table
-}
+const COLUMNS: &[Column<Operator>] = &[
+    ("id", |op| json!(op.id)),
+    ("region", |op| json!(op.region_id)),
+    ("rule", |op| json!(op.rule)),
+    ("state", |op| json!(state_name(op.state().as_str_name(), "OPERATOR_STATE_"))),
+    ("age_ms", |op| json!(ms_of(op.duration.or(op.age)))),
+    ("done", |op| json!(op.finished_steps)),
+    ("steps", |op| json!(op.steps)),
+    ("reason", |op| json!(op.reason)),
+    ("outcome", |op| json!(op.outcome)),
+];
 
 pub(super) async fn run_scheduler(
     client: &mut Client,

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::{
     Client, EndpointOptions, WaitOptions, id_value, message, operation::Change, operator, parse_timeout, verify,
 };
-use crate::output::{Output, Table};
+use crate::output::{Column, Output, Table, render_fields};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RegionCommand {
@@ -271,25 +271,24 @@ async fn list(client: &mut Client, filter: &ListOptions, output: Output) -> anyh
     }
     regions.truncate(filter.limit.unwrap_or(usize::MAX));
 
-    let mut table = regions_table();
-    for region in &regions {
-        let mut row = region_row(region);
-        if output == Output::Table {
-            row[1] = readable_border(&region.start, &region.start_key, "first key");
-            row[2] = readable_border(&region.end, &region.end_key, "last key");
+    if output == Output::Table {
+        for region in &mut regions {
+            region.start_key = readable_border(&region.start, &region.start_key, "first key");
+            region.end_key = readable_border(&region.end, &region.end_key, "last key");
         }
-        table.row(row);
     }
-    Ok(table.render(output))
+    let mut columns = COLUMNS.to_vec();
+    columns.push(("requests_per_s", |region: &Region| json!(requests_per_second(region.load))));
+    Ok(Table::of(&regions, &columns).render(output))
 }
 
 /// Returns a border as a table's name and the values of a key, or as the hexadecimal `key` if the node cannot tell.
-fn readable_border(text: &str, key: &str, unbounded: &str) -> Value {
+fn readable_border(text: &str, key: &str, unbounded: &str) -> String {
     match (text, key) {
-        (_, "") => json!(unbounded),
-        ("", _) => json!(key),
+        (_, "") => unbounded.to_owned(),
+        ("", _) => key.to_owned(),
         // Users choose names and keys, which must not control the administrator's terminal.
-        _ => json!(text.replace(char::is_control, "?")),
+        _ => text.replace(char::is_control, "?"),
     }
 }
 
@@ -313,22 +312,6 @@ async fn find(client: &mut Client, region_id: u64, key: Option<&str>) -> anyhow:
         _ => GetRegionRequest { region_id, key: key.map(hex_key) },
     };
     message(client.get_region(request).await)
-}
-
-fn regions_table() -> Table {
-    Table::new(&[
-        "id",
-        "start",
-        "end",
-        "epoch",
-        "leader_store",
-        "term",
-        "peers",
-        "applied",
-        "committed",
-        "bytes",
-        "requests_per_s",
-    ])
 }
 
 fn peers(region: &Region) -> Value {
@@ -355,70 +338,41 @@ fn hold_text(hold: Hold) -> String {
     if hold.pinned { "pinned".to_owned() } else { humantime::format_duration(remaining).to_string() }
 }
 
-fn region_row(region: &Region) -> Vec<Value> {
-    vec![
-        json!(region.id),
-        json!(region.start_key),
-        json!(region.end_key),
-        json!(epoch_text(region.epoch)),
-        id_value(region.leader_store_id),
-        json!(region.term),
-        peers(region),
-        json!(region.applied_index),
-        json!(region.committed_index),
-        json!(region.approximate_bytes),
-        json!(requests_per_second(region.load)),
-    ]
-}
+/// The first columns of both `list` and `show`.
+const COLUMNS: &[Column<Region>] = &[
+    ("id", |region| json!(region.id)),
+    ("start", |region| json!(region.start_key)),
+    ("end", |region| json!(region.end_key)),
+    ("epoch", |region| json!(epoch_text(region.epoch))),
+    ("leader_store", |region| id_value(region.leader_store_id)),
+    ("term", |region| json!(region.term)),
+    ("peers", peers),
+    ("applied", |region| json!(region.applied_index)),
+    ("committed", |region| json!(region.committed_index)),
+    ("bytes", |region| json!(region.approximate_bytes)),
+];
 
 fn show(region: &Region, output: Output) -> String {
-    let mut table = Table::new(&[
-        "id",
-        "start",
-        "end",
-        "epoch",
-        "leader_store",
-        "term",
-        "peers",
-        "applied",
-        "committed",
-        "bytes",
-        "keys",
-        "reads_per_s",
-        "writes_per_s",
-        "read_bytes_per_s",
-        "write_bytes_per_s",
-        "gateway_store",
-        "behind",
-        "down",
-        "operator",
-        "held",
-    ]);
-
     let load = region.load.unwrap_or_default();
-    let mut row = region_row(region);
-    row.pop();
     let behind = region.replicas.iter().filter(|p| p.entries_behind > 0).map(|p| {
         let snapshot = if p.needs_snapshot { ", needs a snapshot" } else { "" };
         format!("{}: {} entries{snapshot}", p.id, p.entries_behind)
     });
     let down = region.replicas.iter().filter(|p| p.silent).map(|p| p.id);
 
-    row.extend([
-        json!(region.approximate_keys),
-        json!(load.reads_per_second),
-        json!(load.writes_per_second),
-        json!(load.read_bytes_per_second),
-        json!(load.write_bytes_per_second),
-        id_value(region.gateway_store_id),
-        json!(behind.collect::<Vec<_>>()),
-        json!(down.collect::<Vec<_>>()),
-        json!(region.operator.as_ref().map(|op| format!("{} {}: {}", op.id, op.rule, op.reason))),
-        json!(region.hold.map(hold_text)),
-    ]);
-
-    table.row(row);
-    table.render_one(output)
+    let details = [
+        ("keys", json!(region.approximate_keys)),
+        ("reads_per_s", json!(load.reads_per_second)),
+        ("writes_per_s", json!(load.writes_per_second)),
+        ("read_bytes_per_s", json!(load.read_bytes_per_second)),
+        ("write_bytes_per_s", json!(load.write_bytes_per_second)),
+        ("gateway_store", id_value(region.gateway_store_id)),
+        ("behind", json!(behind.collect::<Vec<_>>())),
+        ("down", json!(down.collect::<Vec<_>>())),
+        ("operator", json!(region.operator.as_ref().map(|op| format!("{} {}: {}", op.id, op.rule, op.reason)))),
+        ("held", json!(region.hold.map(hold_text))),
+    ];
+    render_fields(COLUMNS.iter().map(|(name, value)| (*name, value(region))).chain(details), output)
 }
 
 fn parse_epoch(text: &str) -> anyhow::Result<Epoch> {

@@ -6,7 +6,7 @@ use proto::units::format_size;
 use serde_json::json;
 
 use super::{Client, WaitOptions, message, operation::Change, region::requests_per_second};
-use crate::output::{Output, Table};
+use crate::output::{Column, Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum StoreCommand {
@@ -42,13 +42,13 @@ pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output
     let (store_id, change, patience) = match *verb {
         StoreCommand::List => {
             let stores = message(client.list_stores(ListStoresRequest {}).await)?.stores;
-            let table = if output == Output::Table { summary_table(&stores) } else { stores_table(&stores) };
-            return Ok(table.render(output));
+            let columns = if output == Output::Table { SUMMARY_COLUMNS } else { COLUMNS };
+            return Ok(Table::of(&stores, columns).render(output));
         }
         StoreCommand::Show { id } => return show(client, id, output).await,
         StoreCommand::Up { id } => {
             let store = message(client.undrain_store(UndrainStoreRequest { store_id: id }).await)?;
-            return Ok(stores_table(&[store]).render_one(output));
+            return Ok(Table::of(&[store], COLUMNS).render_one(output));
         }
         StoreCommand::Drain { id, patience } => (id, Change::Drain(id), patience),
         StoreCommand::Remove { id, patience } => (id, Change::Remove(id), patience),
@@ -60,7 +60,7 @@ pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output
 
 async fn show(client: &mut Client, store_id: u64, output: Output) -> anyhow::Result<String> {
     let store = message(client.get_store(GetStoreRequest { store_id }).await)?;
-    Ok(stores_table(&[store]).render_one(output))
+    Ok(Table::of(&[store], COLUMNS).render_one(output))
 }
 
 fn state_name(store: &Store) -> String {
@@ -74,68 +74,36 @@ fn labels(store: &Store) -> Vec<String> {
 }
 
 /// The main fields of each store, few enough for a terminal.
-fn summary_table(stores: &[Store]) -> Table {
-    let mut table =
-        Table::new(&["id", "address", "state", "regions", "leaders", "free", "cpu", "requests/s", "release", "labels"]);
-    for store in stores {
-        table.row(vec![
-            json!(store.id),
-            json!(store.address),
-            json!(state_name(store)),
-            json!(store.replica_count),
-            json!(store.leader_count),
-            json!(format_size(store.available_bytes)),
-            json!(format!("{}%", store.cpu_percent)),
-            json!(requests_per_second(store.load)),
-            json!(store.release),
-            json!(labels(store)),
-        ]);
-    }
-    table
-}
+const SUMMARY_COLUMNS: &[Column<Store>] = &[
+    ("id", |store| json!(store.id)),
+    ("address", |store| json!(store.address)),
+    ("state", |store| json!(state_name(store))),
+    ("regions", |store| json!(store.replica_count)),
+    ("leaders", |store| json!(store.leader_count)),
+    ("free", |store| json!(format_size(store.available_bytes))),
+    ("cpu", |store| json!(format!("{}%", store.cpu_percent))),
+    ("requests/s", |store| json!(requests_per_second(store.load))),
+    ("release", |store| json!(store.release)),
+    ("labels", |store| json!(labels(store))),
+];
 
-pub(crate) fn stores_table(stores: &[Store]) -> Table {
-    let mut table = Table::new(&[
-        "id",
-        "address",
-        "state",
-        "regions",
-        "leaders",
-        "silent_ms",
-        "sql",
-        "http",
-        "available_bytes",
-        "labels",
-        "requests_per_s",
-        "cpu_percent",
-        "slow_score",
-        "clock_skew_ms",
-        "snapshots_sent",
-        "snapshots_received",
-        "snapshots_running",
-        "release",
-    ]);
-    for store in stores {
-        table.row(vec![
-            json!(store.id),
-            json!(store.address),
-            json!(state_name(store)),
-            json!(store.replica_count),
-            json!(store.leader_count),
-            json!(ms_of(store.silence)),
-            json!(store.sql_address),
-            json!(store.http_address),
-            json!(store.available_bytes),
-            json!(labels(store)),
-            json!(requests_per_second(store.load)),
-            json!(store.cpu_percent),
-            json!(store.slow_score),
-            json!(store.clock_skew_ms),
-            json!(store.snapshots_sent),
-            json!(store.snapshots_received),
-            json!(store.snapshots_running),
-            json!(store.release),
-        ]);
-    }
-    table
-}
+pub(crate) const COLUMNS: &[Column<Store>] = &[
+    ("id", |store| json!(store.id)),
+    ("address", |store| json!(store.address)),
+    ("state", |store| json!(state_name(store))),
+    ("regions", |store| json!(store.replica_count)),
+    ("leaders", |store| json!(store.leader_count)),
+    ("silent_ms", |store| json!(ms_of(store.silence))),
+    ("sql", |store| json!(store.sql_address)),
+    ("http", |store| json!(store.http_address)),
+    ("available_bytes", |store| json!(store.available_bytes)),
+    ("labels", |store| json!(labels(store))),
+    ("requests_per_s", |store| json!(requests_per_second(store.load))),
+    ("cpu_percent", |store| json!(store.cpu_percent)),
+    ("slow_score", |store| json!(store.slow_score)),
+    ("clock_skew_ms", |store| json!(store.clock_skew_ms)),
+    ("snapshots_sent", |store| json!(store.snapshots_sent)),
+    ("snapshots_received", |store| json!(store.snapshots_received)),
+    ("snapshots_running", |store| json!(store.snapshots_running)),
+    ("release", |store| json!(store.release)),
+];

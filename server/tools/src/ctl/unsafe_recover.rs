@@ -32,7 +32,7 @@ use uuid::Uuid;
 
 use crate::{
     encryption_key::EncryptionKeyOptions,
-    output::{Output, Table},
+    output::{Output, Table, render_fields},
 };
 
 /// The first line of a survey file, which lists the replicas of a stopped store.
@@ -142,15 +142,14 @@ fn write_survey(data_dir: &Path, key: &EncryptionKeyOptions, out: &Path, output:
     let survey = open(data_dir, key)?.store.survey()?;
     write(out, SURVEY_HEAD, &survey)?;
 
-    let mut table = Table::new(&["store", "cluster", "replicas", "known_stores", "file"]);
-    table.row(vec![
-        json!(survey.store_id),
-        json!(format!("{:x}", survey.cluster_id)),
-        json!(survey.replicas.len()),
-        json!(survey.known_stores),
-        json!(out.display().to_string()),
-    ]);
-    Ok(table.render_one(output))
+    let fields = [
+        ("store", json!(survey.store_id)),
+        ("cluster", json!(format!("{:x}", survey.cluster_id))),
+        ("replicas", json!(survey.replicas.len())),
+        ("known_stores", json!(survey.known_stores)),
+        ("file", json!(out.display().to_string())),
+    ];
+    Ok(render_fields(fields, output))
 }
 
 fn make_plan(lost: &[u64], leave: &[u64], out: &Path, surveys: &[PathBuf], output: Output) -> anyhow::Result<String> {
@@ -204,10 +203,7 @@ fn apply(
 
     let mut table = Table::new(&["region", "start", "end", "epoch", "peers"]);
     for region in &regions {
-        let mut row = id_and_key_range(region);
-        row.push(json!(epoch(region)));
-        row.push(json!(region.peers.iter().map(|p| format!("{}@s{}", p.id, p.store_id)).collect::<Vec<_>>()));
-        table.row(row);
+        table.row(region_row(region, &[]));
     }
     Ok(table.render(output))
 }
@@ -230,9 +226,12 @@ fn print_warnings(plan: &RecoveryPlan) {
     }
 }
 
-fn id_and_key_range(region: &Region) -> Vec<Value> {
+fn region_row(region: &Region, lost_stores: &[u64]) -> Vec<Value> {
     let range = region.range.clone().unwrap_or_default();
-    vec![json!(region.id), json!(hex::encode(&range.start_key)), json!(hex::encode(&range.end_key))]
+    let lost = |store: u64| if lost_stores.contains(&store) { " lost" } else { "" };
+    let peers = Value::from_iter(region.peers.iter().map(|p| format!("{}@s{}{}", p.id, p.store_id, lost(p.store_id))));
+    let [start, end] = [range.start_key, range.end_key].map(|key| json!(hex::encode(key)));
+    vec![json!(region.id), start, end, json!(epoch(region)), peers]
 }
 
 fn epoch(region: &Region) -> String {
@@ -254,18 +253,8 @@ fn render_plan(plan: &RecoveryPlan, which: impl Fn(&Rescue) -> bool, output: Out
         "keeps_only",
     ]);
     for rescue in plan.rescues.iter().filter(|r| which(r)) {
-        let region = rescue.region.clone().unwrap_or_default();
-        let mut row = id_and_key_range(&region);
-        let lost = |store| if plan.lost_stores.contains(&store) { " lost" } else { "" };
+        let mut row = region_row(&rescue.region.clone().unwrap_or_default(), &plan.lost_stores);
         row.extend([
-            json!(epoch(&region)),
-            json!(
-                region
-                    .peers
-                    .iter()
-                    .map(|p| format!("{}@s{}{}", p.id, p.store_id, lost(p.store_id)))
-                    .collect::<Vec<_>>()
-            ),
             json!(rescue.store_id),
             json!(rescue.applied_index),
             json!(rescue.last_index),
