@@ -1,5 +1,18 @@
 //! The PD client: the calls with which a node and its KV client ask PD.
 
+/// Sends PD the request `$name`, and returns the response of the same name or a `PdError`.
+macro_rules! ask {
+    ($client:expr, $name:ident($request:expr)) => {
+        ask!($client, $name($request), $client.deadline())
+    };
+    ($client:expr, $name:ident($request:expr), $deadline:expr) => {
+        match $client.call(Body::$name($request), $deadline).await? {
+            Out::$name(response) => Ok(response),
+            _ => Err(unexpected_response()),
+        }
+    };
+}
+
 mod admin;
 mod search;
 mod timestamps;
@@ -177,10 +190,7 @@ impl PdClient {
     /// Registers a data directory with PD, which assigns its store id.
     pub async fn register(&self, store: wire::Store, predecessors: Vec<u64>) -> Result<RegisterStoreResponse, PdError> {
         let request = RegisterStoreRequest { store: Some(store), predecessors };
-        match self.call(Body::RegisterStore(request), self.deadline()).await? {
-            Out::RegisterStore(registered) => Ok(registered),
-            _ => Err(unexpected_response()),
-        }
+        ask!(self, RegisterStore(request))
     }
 }
 
@@ -251,9 +261,7 @@ impl kv::Pd for PdClient {
     }
 
     async fn cluster_time(&self) -> Result<(Timestamp, ClockHistory), PdError> {
-        let response = self.call(Body::ClusterTime(wire::ClusterTimeRequest {}), self.deadline()).await?;
-        let Out::ClusterTime(time) = response else { return Err(unexpected_response()) };
-
+        let time = ask!(self, ClusterTime(wire::ClusterTimeRequest {}))?;
         let history = ClockHistory::from(time.history.unwrap_or_default());
         self.time().learn_history(history.clone());
         Ok((Timestamp(time.timestamp), history))
@@ -276,45 +284,29 @@ impl kv::Pd for PdClient {
     }
 
     async fn alloc_ids(&self, count: u32) -> Result<u64, PdError> {
-        match self.call(Body::AllocIds(AllocIdsRequest { count }), self.deadline()).await? {
-            Out::AllocIds(ids) => Ok(ids.first),
-            _ => Err(unexpected_response()),
-        }
+        Ok(ask!(self, AllocIds(AllocIdsRequest { count }))?.first)
     }
 
     async fn report_waits(&self, waits: Vec<WaitEdge>) -> Result<Vec<Deadlock>, PdError> {
         let store_id = self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0);
         let report = ReportWaitsRequest { store_id, waits: waits.into_iter().map(Into::into).collect() };
         let deadline = self.inner.drivers.clock.now() + REPORT_DEADLINE;
-        match self.call(Body::ReportWaits(report), deadline).await? {
-            Out::ReportWaits(found) => Ok(found.deadlocks.into_iter().map(Into::into).collect()),
-            _ => Err(unexpected_response()),
-        }
+        Ok(ask!(self, ReportWaits(report), deadline)?.deadlocks.into_iter().map(Into::into).collect())
     }
 
     async fn region_of(&self, key: &[u8]) -> Result<RegionStatus, PdError> {
         let key = bytes::Bytes::copy_from_slice(key);
-        match self.call(Body::GetRegion(GetRegionRequest { key }), self.deadline()).await? {
-            Out::GetRegion(found) => {
-                found.region.ok_or(PdError::Unavailable("no leader has reported the region of this key yet".into()))
-            }
-            _ => Err(unexpected_response()),
-        }
+        let found = ask!(self, GetRegion(GetRegionRequest { key }))?;
+        found.region.ok_or(PdError::Unavailable("no leader has reported the region of this key yet".into()))
     }
 
     async fn regions(&self, range: &KeyRange, limit: u32) -> Result<Vec<RegionStatus>, PdError> {
         let request = ScanRegionsRequest { range: Some(range.into()), limit };
-        match self.call(Body::ScanRegions(request), self.deadline()).await? {
-            Out::ScanRegions(found) => Ok(found.regions),
-            _ => Err(unexpected_response()),
-        }
+        Ok(ask!(self, ScanRegions(request))?.regions)
     }
 
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError> {
-        match self.call(Body::GetStores(GetStoresRequest {}), self.deadline()).await? {
-            Out::GetStores(found) => Ok(found.stores),
-            _ => Err(unexpected_response()),
-        }
+        Ok(ask!(self, GetStores(GetStoresRequest {}))?.stores)
     }
 
     async fn operators(&self, finished: bool) -> Result<Vec<wire::OperatorStatus>, PdError> {
@@ -348,73 +340,47 @@ impl kv::Pd for PdClient {
             outlived: self.inner.restart_fenced.load(Ordering::Relaxed),
             max_version: self.inner.drivers.version.build().max_version,
         };
-        match self.call(Body::CatalogLease(request), self.deadline() + Duration::from_millis(wait_ms)).await? {
-            Out::CatalogLease(lease) => Ok(lease),
-            _ => Err(unexpected_response()),
-        }
+        ask!(self, CatalogLease(request), self.deadline() + Duration::from_millis(wait_ms))
     }
 
     async fn safe_point(&self) -> Result<SafePointGrant, PdError> {
         let store_id = self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0);
-        match self.call(Body::SafePoint(SafePointRequest { store_id }), self.deadline()).await? {
-            Out::SafePoint(grant) => Ok(grant),
-            _ => Err(unexpected_response()),
-        }
+        ask!(self, SafePoint(SafePointRequest { store_id }))
     }
 
     async fn gc_status(&self, request: wire::GcStatusRequest) -> Result<wire::GcStatus, PdError> {
-        match self.call(Body::GcStatus(request), self.deadline()).await? {
-            Out::GcStatus(status) => Ok(status),
-            _ => Err(unexpected_response()),
-        }
+        ask!(self, GcStatus(request))
     }
 
     async fn service_safe_points(
         &self,
         request: wire::ServiceSafePointsRequest,
     ) -> Result<wire::ServiceSafePointsResponse, PdError> {
-        match self.call(Body::ServiceSafePoints(request), self.deadline()).await? {
-            Out::ServiceSafePoints(answer) => Ok(answer),
-            _ => Err(unexpected_response()),
-        }
+        ask!(self, ServiceSafePoints(request))
     }
 
     async fn gateway_alive(&self, gateway: u64) -> Result<bool, PdError> {
         let request = GatewayAliveRequest { gateway_id: gateway };
-        match self.call(Body::GatewayAlive(request), self.deadline()).await? {
-            Out::GatewayAlive(answer) => Ok(answer.alive),
-            _ => Err(unexpected_response()),
-        }
+        Ok(ask!(self, GatewayAlive(request))?.alive)
     }
 
     async fn live_gateways(&self) -> Result<Vec<u64>, PdError> {
-        match self.call(Body::LiveGateways(LiveGatewaysRequest {}), self.deadline()).await? {
-            Out::LiveGateways(answer) => Ok(answer.gateway_ids),
-            _ => Err(unexpected_response()),
-        }
+        Ok(ask!(self, LiveGateways(LiveGatewaysRequest {}))?.gateway_ids)
     }
 
     async fn set_placement_rules(&self, rules: wire::PlacementRules) -> Result<(), PdError> {
-        match self.call(Body::SetPlacementRules(rules), self.deadline()).await? {
-            Out::SetPlacementRules(_) => Ok(()),
-            _ => Err(unexpected_response()),
-        }
+        ask!(self, SetPlacementRules(rules)).map(drop)
     }
 
     async fn report_loads(&self, tables: Vec<wire::TableLoad>) -> Result<(), PdError> {
         let store_id = self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0);
         let deadline = self.inner.drivers.clock.now() + REPORT_DEADLINE;
-        match self.call(Body::ReportLoads(wire::ReportLoadsRequest { store_id, tables }), deadline).await? {
-            Out::ReportLoads(_) => Ok(()),
-            _ => Err(unexpected_response()),
-        }
+        ask!(self, ReportLoads(wire::ReportLoadsRequest { store_id, tables }), deadline).map(drop)
     }
 
     async fn database_leader(&self, database: u32) -> Result<Option<StoreId>, PdError> {
-        match self.call(Body::DatabaseLeader(wire::DatabaseLeaderRequest { database }), self.deadline()).await? {
-            Out::DatabaseLeader(answer) => Ok(Some(StoreId(answer.store_id)).filter(|store| store.0 != 0)),
-            _ => Err(unexpected_response()),
-        }
+        let answer = ask!(self, DatabaseLeader(wire::DatabaseLeaderRequest { database }))?;
+        Ok(Some(StoreId(answer.store_id)).filter(|store| store.0 != 0))
     }
 
     async fn publish_catalog(&self, version: u64, entry: Bytes) -> Result<(), PdError> {
