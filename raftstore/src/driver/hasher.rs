@@ -1,12 +1,9 @@
 //! The thread that hashes regions for replica comparison, one at a time. A failure is reported in the result and never
 //! stops the store.
 
-use std::{
-    sync::mpsc::{self, SyncSender, TrySendError},
-    thread::JoinHandle,
-};
+use std::sync::mpsc::{self, SyncSender, TrySendError};
 
-use super::Drivers;
+use super::{Drivers, ThreadJoinGuard};
 use crate::{
     StoreHandle,
     verify::{HashTask, MAX_QUEUED_HASH_TASKS},
@@ -14,8 +11,9 @@ use crate::{
 
 /// Owns the hashing thread. Dropping it ends the thread after its pending work.
 pub(super) struct ConsistencyHashWorker {
-    thread: Option<JoinHandle<()>>,
-    queue: Option<HashTaskQueue>,
+    /// Dropped before the thread is joined: closing the queue ends the thread's loop.
+    pub(super) queue: HashTaskQueue,
+    _thread: ThreadJoinGuard,
 }
 
 /// The sending side of the hashing thread's bounded queue.
@@ -49,21 +47,7 @@ impl ConsistencyHashWorker {
             }
         };
         let thread = drivers.tasks.spawn_restartable_thread("store-verify", run)?;
-        Ok(ConsistencyHashWorker { thread: Some(thread), queue: Some(HashTaskQueue { sender, store_handle: handle }) })
-    }
-
-    pub(super) fn queue(&self) -> HashTaskQueue {
-        self.queue.clone().expect("present until dropped")
-    }
-}
-
-impl Drop for ConsistencyHashWorker {
-    fn drop(&mut self) {
-        // Closing the queue ends the thread's loop.
-        self.queue = None;
-        if let Some(thread) = self.thread.take() {
-            // Ignore a panic: the thread has already printed it.
-            let _ = thread.join();
-        }
+        let queue = HashTaskQueue { sender, store_handle: handle };
+        Ok(ConsistencyHashWorker { queue, _thread: ThreadJoinGuard(Some(thread)) })
     }
 }

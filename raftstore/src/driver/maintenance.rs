@@ -5,14 +5,13 @@ use std::{
         Arc,
         mpsc::{self, RecvTimeoutError, SyncSender},
     },
-    thread::JoinHandle,
     time::Duration,
 };
 
 use proto::wire::DiskRoom;
 use tracing::debug;
 
-use super::{Drivers, monitor::EngineWork};
+use super::{Drivers, ThreadJoinGuard, monitor::EngineWork};
 use crate::{DEFAULT_DISK_RESERVE, Event, StoreHandle, TIGHT_DISK_MARGIN, engine::Engine};
 
 /// The interval between checks of the free disk space. It is short enough that writes cannot use up half of the store's
@@ -23,8 +22,8 @@ const DISK_CHECKS_PER_SPACE_RECLAIM: u64 = 40;
 
 /// Owns the maintenance thread. Dropping it ends the thread.
 pub(super) struct MaintenanceThread {
-    engine_sync_trigger: Option<EngineSyncTrigger>,
-    thread: Option<JoinHandle<()>>,
+    pub(super) engine_sync_trigger: EngineSyncTrigger,
+    _thread: ThreadJoinGuard,
 }
 
 /// Asks the maintenance thread to sync the state engine and purge the log.
@@ -48,11 +47,12 @@ impl EngineSyncTrigger {
 /// Compacts one deleted range at a time, on a thread of its own, so that the disk is still watched and synced
 /// meanwhile. Dropping it waits for that thread, which keeps the engine open.
 #[derive(Default)]
-struct RangeCompaction(Option<JoinHandle<()>>);
+struct RangeCompaction(ThreadJoinGuard);
 
 impl RangeCompaction {
     fn start_if_idle(&mut self, engine: &Arc<dyn Engine>, free_bytes: u64) {
-        if self.0.as_ref().is_some_and(|thread| !thread.is_finished()) {
+        let ThreadJoinGuard(running) = &mut self.0;
+        if running.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return;
         }
 
@@ -63,15 +63,7 @@ impl RangeCompaction {
             }
         };
         // If no thread can be started, the next check of the disk tries again.
-        self.0 = std::thread::Builder::new().name("store-reclaim".into()).spawn(compact).ok();
-    }
-}
-
-impl Drop for RangeCompaction {
-    fn drop(&mut self) {
-        if let Some(thread) = self.0.take() {
-            let _ = thread.join();
-        }
+        *running = std::thread::Builder::new().name("store-reclaim".into()).spawn(compact).ok();
     }
 }
 
@@ -146,22 +138,13 @@ impl MaintenanceThread {
         };
 
         let thread = drivers.tasks.spawn_vital_thread("store-upkeep", failed, run)?;
-        Ok(MaintenanceThread { engine_sync_trigger: Some(EngineSyncTrigger(sender)), thread: Some(thread) })
-    }
-
-    pub(super) fn engine_sync_trigger(&self) -> EngineSyncTrigger {
-        self.engine_sync_trigger.clone().expect("present until dropped")
+        Ok(MaintenanceThread { engine_sync_trigger: EngineSyncTrigger(sender), _thread: ThreadJoinGuard(Some(thread)) })
     }
 }
 
 impl Drop for MaintenanceThread {
     fn drop(&mut self) {
-        if let Some(EngineSyncTrigger(sender)) = self.engine_sync_trigger.take() {
-            // The thread may have ended already.
-            let _ = sender.send(MaintenanceCommand::End);
-        }
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
+        // The thread may have ended already.
+        let _ = self.engine_sync_trigger.0.send(MaintenanceCommand::End);
     }
 }

@@ -110,14 +110,16 @@ pub struct Drivers {
     pub tasks: Arc<tasks::TaskRegistry>,
 }
 
-/// A running store. Dropping it stops its threads.
+/// A running store. Dropping it stops its threads, and pending requests fail with an unknown outcome.
 pub struct RunningStore {
     stop_requested: Arc<AtomicBool>,
-    store_loop_thread: Option<JoinHandle<()>>,
-    maintenance_thread: Option<maintenance::MaintenanceThread>,
-    monitor_thread: Option<monitor::MonitorThread>,
-    snapshot_workers: Option<snapshots::SnapshotWorkers>,
-    consistency_hash_worker: Option<hasher::ConsistencyHashWorker>,
+    // Each field joins its threads when it is dropped, in this order. The others serve the store loop, so they end
+    // after it. Maintenance is last, because it syncs the engine.
+    store_loop_thread: ThreadJoinGuard,
+    _monitor: monitor::MonitorThread,
+    _snapshots: snapshots::SnapshotWorkers,
+    _hasher: hasher::ConsistencyHashWorker,
+    _maintenance: maintenance::MaintenanceThread,
 }
 
 impl RunningStore {
@@ -131,14 +133,20 @@ impl RunningStore {
         let hasher = hasher::ConsistencyHashWorker::start(&drivers, handle.clone())?;
 
         let store_loop = StoreLoop {
-            apply_driver: apply::ApplyDriver::start(&drivers, core.config(), handle.clone(), hasher.queue(), work)?,
+            apply_driver: apply::ApplyDriver::start(
+                &drivers,
+                core.config(),
+                handle.clone(),
+                hasher.queue.clone(),
+                work,
+            )?,
             core,
             handle: handle.clone(),
             log_engine: drivers.log,
             transport: drivers.transport,
             clock: drivers.clock,
-            engine_sync_trigger: maintenance.engine_sync_trigger(),
-            snapshot_queues: snapshots.queues(),
+            engine_sync_trigger: maintenance.engine_sync_trigger.clone(),
+            snapshot_queues: snapshots.queues.clone(),
             stop_requested: stopping.clone(),
             queued_log_writes: Vec::new(),
             deferred_apply_tasks: Vec::new(),
@@ -166,38 +174,26 @@ impl RunningStore {
 
         Ok(RunningStore {
             stop_requested: stopping,
-            store_loop_thread: Some(thread),
-            maintenance_thread: Some(maintenance),
-            monitor_thread: Some(monitor),
-            snapshot_workers: Some(snapshots),
-            consistency_hash_worker: Some(hasher),
+            store_loop_thread: ThreadJoinGuard(Some(thread)),
+            _monitor: monitor,
+            _snapshots: snapshots,
+            _hasher: hasher,
+            _maintenance: maintenance,
         })
-    }
-
-    /// Stops the threads. Pending requests fail with an unknown outcome.
-    pub fn stop(&mut self) {
-        self.stop_requested.store(true, Ordering::Release);
-        if let Some(thread) = self.store_loop_thread.take() {
-            thread.thread().unpark();
-            // Ignore a panic: the store loop has already reported it.
-            let _ = thread.join();
-        }
-
-        // These threads serve the store loop, so they end after it. Maintenance is last, because it syncs the engine.
-        drop(self.monitor_thread.take());
-        drop(self.snapshot_workers.take());
-        drop(self.consistency_hash_worker.take());
-        drop(self.maintenance_thread.take());
     }
 }
 
 impl Drop for RunningStore {
     fn drop(&mut self) {
-        self.stop();
+        self.stop_requested.store(true, Ordering::Release);
+        if let Some(thread) = &self.store_loop_thread.0 {
+            thread.thread().unpark();
+        }
     }
 }
 
 /// Joins a thread when it is dropped.
+#[derive(Default)]
 struct ThreadJoinGuard(Option<JoinHandle<()>>);
 
 impl Drop for ThreadJoinGuard {

@@ -1,23 +1,21 @@
 //! Two threads, one that builds snapshots and one that installs them, so that a replica waiting for its state is not
 //! delayed by an outgoing snapshot.
 
-use std::{
-    sync::{
-        Arc,
-        mpsc::{self, Sender},
-    },
-    thread::JoinHandle,
+use std::sync::{
+    Arc,
+    mpsc::{self, Sender},
 };
 
 use tracing::debug;
 
-use super::Drivers;
+use super::{Drivers, ThreadJoinGuard};
 use crate::{SnapshotDriver, StoreHandle, effect::SnapshotTask};
 
 /// Owns the snapshot threads. Dropping it ends them after their pending work.
 pub(super) struct SnapshotWorkers {
-    threads: Vec<JoinHandle<()>>,
-    queues: Option<SnapshotTaskQueues>,
+    /// Dropped before the threads are joined: closing the queues ends their loops.
+    pub(super) queues: SnapshotTaskQueues,
+    _threads: Vec<ThreadJoinGuard>,
 }
 
 /// The threads' task queues. They need no bound: the store issues few tasks per snapshot, and limits its snapshots.
@@ -43,16 +41,15 @@ impl SnapshotWorkers {
     pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<SnapshotWorkers> {
         let Drivers { engine, log, transport, .. } = drivers;
         let driver = Arc::new(SnapshotDriver::new(engine.clone(), log.clone(), transport.clone(), handle));
-        let mut snapshots = SnapshotWorkers { threads: Vec::new(), queues: None };
-        let outgoing = snapshots.spawn_worker("store-snap-out", driver.clone(), drivers)?;
-        let incoming = snapshots.spawn_worker("store-snap-in", driver, drivers)?;
-        snapshots.queues = Some(SnapshotTaskQueues { outgoing_tasks: outgoing, incoming_tasks: incoming });
-        Ok(snapshots)
+        let mut threads = Vec::new();
+        let outgoing_tasks = Self::spawn_worker(&mut threads, "store-snap-out", driver.clone(), drivers)?;
+        let incoming_tasks = Self::spawn_worker(&mut threads, "store-snap-in", driver, drivers)?;
+        Ok(SnapshotWorkers { queues: SnapshotTaskQueues { outgoing_tasks, incoming_tasks }, _threads: threads })
     }
 
     /// Starts a thread that runs snapshot tasks in order, and returns its queue. An error or panic stops the store.
     fn spawn_worker(
-        &mut self,
+        threads: &mut Vec<ThreadJoinGuard>,
         name: &'static str,
         driver: Arc<SnapshotDriver>,
         drivers: &Drivers,
@@ -64,21 +61,7 @@ impl SnapshotWorkers {
         };
 
         let thread = drivers.tasks.spawn_vital_thread(name, drivers.failed.clone(), run)?;
-        self.threads.push(thread);
+        threads.push(ThreadJoinGuard(Some(thread)));
         Ok(sender)
-    }
-
-    pub(super) fn queues(&self) -> SnapshotTaskQueues {
-        self.queues.clone().expect("present until dropped")
-    }
-}
-
-impl Drop for SnapshotWorkers {
-    fn drop(&mut self) {
-        self.queues = None;
-        for thread in self.threads.drain(..) {
-            // Ignore a panic: the thread has already reported it.
-            let _ = thread.join();
-        }
     }
 }
