@@ -49,41 +49,10 @@ pub const MAX_SCAN: usize = 10_000;
 struct StoreHeartbeat {
     /// When the heartbeat arrived, in ms on PD's monotonic clock.
     at_ms: u64,
-    /// The store's wall clock minus cluster time, in ms; 0 unless it is far off.
-    clock_skew_ms: i64,
-    regions: u64,
-    capacity_bytes: u64,
-    available_bytes: u64,
-    boot_id: u64,
-    slow_score: u32,
     slow: bool,
-    cpu_percent: u32,
     was_overloaded: bool,
-    stopping: bool,
-    disk_space: DiskRoom,
-    damage: StoreDamage,
-    snapshots: Option<wire::SnapshotCounts>,
-    relayed_stores: Vec<u64>,
-}
-
-/// What a store says of its files.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum StoreDamage {
-    None,
-    UnderRepair,
-    NeedsReplacement,
-}
-
-impl StoreDamage {
-    fn from_status(status: &StoreStatus) -> StoreDamage {
-        if status.damaged {
-            StoreDamage::NeedsReplacement
-        } else if status.repairing {
-            StoreDamage::UnderRepair
-        } else {
-            StoreDamage::None
-        }
-    }
+    /// What the store has said, without its record.
+    status: StoreStatus,
 }
 
 #[derive(Clone, Debug)]
@@ -108,6 +77,11 @@ impl AddressClaim {
 }
 
 impl StoreView {
+    /// Returns what the store has said in its last heartbeat.
+    fn status(&self) -> Option<&StoreStatus> {
+        self.report.as_ref().map(|report| &report.status)
+    }
+
     /// Returns whether PD expects heartbeats from the store: it was neither removed nor replaced.
     fn is_expected(&self) -> bool {
         !matches!(self.record.state(), StoreState::Removed | StoreState::Down) && !self.record.is_replaced()
@@ -328,26 +302,21 @@ impl Cluster {
 
         let was_slow = view.report.as_ref().is_some_and(|report| report.slow);
         let was_overloaded = view.report.as_ref().is_some_and(|report| report.was_overloaded);
-        let was_far_off = view.report.as_ref().is_some_and(|report| report.clock_skew_ms != 0);
+        let was_far_off = view.status().is_some_and(|last| last.clock_skew_ms != 0);
         self.revision += u64::from(was_far_off != (status.clock_skew_ms != 0));
 
         view.report = Some(StoreHeartbeat {
             at_ms: now.monotonic_ms,
-            clock_skew_ms: status.clock_skew_ms,
-            regions: status.regions,
-            capacity_bytes: status.capacity_bytes,
-            available_bytes: status.available_bytes,
-            boot_id: status.boot_id,
-            slow_score: status.slow_score,
             slow: status.slow_score >= if was_slow { WELL_BELOW } else { SLOW_FROM },
-            cpu_percent: status.cpu_percent,
             was_overloaded: CpuLevel::from_percent(status.cpu_percent) == CpuLevel::Overloaded
                 || (was_overloaded && status.cpu_percent >= OVERLOAD_ENDS_BELOW),
-            stopping: status.stopping,
-            disk_space: status.room(),
-            damage: StoreDamage::from_status(status),
-            snapshots: status.snapshots,
-            relayed_stores: status.relayed_stores.clone(),
+            status: StoreStatus {
+                store: None,
+                room: status.room() as i32,
+                repairing: status.repairing && !status.damaged,
+                relayed_stores: status.relayed_stores.clone(),
+                ..*status
+            },
         });
 
         ReportOutcome::Taken
@@ -511,10 +480,8 @@ impl Cluster {
             _ => match self.ms_since_heartbeat(now, view) {
                 silent_ms if silent_ms > self.down_after_ms => StoreState::Down,
                 silent_ms if silent_ms > DISCONNECTED_AFTER_MS || view.is_claimed(now) => StoreState::Disconnected,
-                _ if view.report.as_ref().is_some_and(|r| r.damage == StoreDamage::NeedsReplacement) => {
-                    StoreState::Damaged
-                }
-                _ if view.report.as_ref().is_some_and(|r| r.disk_space != DiskRoom::Enough) => StoreState::Full,
+                _ if view.status().is_some_and(|status| status.damaged) => StoreState::Damaged,
+                _ if view.status().is_some_and(|status| status.room() != DiskRoom::Enough) => StoreState::Full,
                 // A new PD has had no heartbeat from the store yet, which is no reason to call the store disconnected.
                 _ => StoreState::Up,
             },
@@ -523,8 +490,7 @@ impl Cluster {
 
     /// Returns whether the store has reported damage of any kind, so that some of its replicas may be unreadable.
     pub(crate) fn has_damage(&self, store: StoreId) -> bool {
-        let report = self.stores.get(&store).and_then(|view| view.report.as_ref());
-        report.is_some_and(|report| report.damage != StoreDamage::None)
+        self.stores.get(&store).and_then(StoreView::status).is_some_and(|status| status.damaged || status.repairing)
     }
 
     /// Returns the status of all stores, for `ctl store list` and for request routing.
@@ -532,7 +498,7 @@ impl Cluster {
         let status = |(&id, view): (&StoreId, &StoreView)| {
             let mut store = view.record.clone();
             store.state = self.state(now, view) as i32;
-            let report = view.report.as_ref();
+            let report = view.status();
             let leaderships = self.by_leader.get(&id).filter(|leaderships| !leaderships.regions.is_empty());
             StoreStatus {
                 store: Some(store),
@@ -542,20 +508,9 @@ impl Cluster {
                     _ => self.replicas_on(id) as u64,
                 },
                 leaders: leaderships.map_or(0, |leaderships| leaderships.regions.len() as u64),
-                capacity_bytes: report.map_or(0, |r| r.capacity_bytes),
-                available_bytes: report.map_or(0, |r| r.available_bytes),
                 silent_ms: self.ms_since_heartbeat(now, view),
-                boot_id: report.map_or(0, |r| r.boot_id),
-                slow_score: report.map_or(0, |r| r.slow_score),
-                cpu_percent: report.map_or(0, |r| r.cpu_percent),
-                clock_skew_ms: report.map_or(0, |r| r.clock_skew_ms),
-                stopping: report.is_some_and(|r| r.stopping),
-                snapshots: report.and_then(|r| r.snapshots),
-                room: report.map_or(0, |r| r.disk_space as i32),
-                relayed_stores: report.map(|r| r.relayed_stores.clone()).unwrap_or_default(),
-                damaged: report.is_some_and(|r| r.damage == StoreDamage::NeedsReplacement),
-                repairing: report.is_some_and(|r| r.damage == StoreDamage::UnderRepair),
                 load: leaderships.map(|leaderships| (&leaderships.load).into()),
+                ..report.cloned().unwrap_or_default()
             }
         };
         self.stores.iter().map(status).collect()
@@ -567,10 +522,10 @@ impl Cluster {
             record: &view.record,
             state: self.state(now, view),
             live: self.is_connected(now, view),
-            disk: view.report.as_ref().map_or((0, 0), |r| (r.capacity_bytes, r.available_bytes)),
+            disk: view.status().map_or((0, 0), |r| (r.capacity_bytes, r.available_bytes)),
             slow: view.report.as_ref().is_some_and(|r| r.slow),
-            stopping: view.report.as_ref().is_some_and(|r| r.stopping),
-            cpu: CpuLevel::from_percent(view.report.as_ref().map_or(0, |r| r.cpu_percent)),
+            stopping: view.status().is_some_and(|r| r.stopping),
+            cpu: CpuLevel::from_percent(view.status().map_or(0, |r| r.cpu_percent)),
         })
     }
 
@@ -585,7 +540,7 @@ impl Cluster {
 
     /// Returns the store's last reported CPU usage in percent, which may exceed 100; 0 if it has not reported.
     pub fn cpu_percent(&self, store: StoreId) -> u32 {
-        self.stores.get(&store).and_then(|view| view.report.as_ref()).map_or(0, |report| report.cpu_percent)
+        self.stores.get(&store).and_then(StoreView::status).map_or(0, |status| status.cpu_percent)
     }
 
     /// Returns whether the store has been [`CpuLevel::Overloaded`], and the load that caused it may still be there.
@@ -700,13 +655,12 @@ impl Cluster {
 
     /// Returns whether the store's slow score is above that at which a slow store counts as healthy again.
     pub fn is_nearly_slow(&self, store: StoreId) -> bool {
-        let report = self.stores.get(&store).and_then(|view| view.report.as_ref());
-        report.is_some_and(|report| report.slow_score >= WELL_BELOW)
+        self.stores.get(&store).and_then(StoreView::status).is_some_and(|status| status.slow_score >= WELL_BELOW)
     }
 
     /// Returns whether the region is PD's own, and the store should not lead it because its wall clock is far off.
     pub fn clock_bars_leader(&self, region: RegionId, store: StoreId) -> bool {
-        let report = || self.stores.get(&store).and_then(|view| view.report.as_ref());
+        let report = || self.stores.get(&store).and_then(StoreView::status);
         region == proto::PD_REGION && report().is_some_and(|report| report.clock_skew_ms != 0)
     }
 }
