@@ -8,7 +8,7 @@ use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
     core::Collector, proto::MetricFamily,
 };
-use proto::{PD_REGION, RegionId, StoreId};
+use proto::{PD_REGION, RegionId, StoreId, wire::SnapshotCounts};
 
 /// Histogram buckets for durations, in seconds, from 0.1 ms to 10 s.
 const DURATION_BUCKETS: &[f64] =
@@ -40,21 +40,6 @@ pub(crate) struct SnapshotTransferMetrics {
     pub(crate) succeeded_total: IntCounter,
     pub(crate) failed_total: IntCounter,
     pub(crate) bytes_total: IntCounter,
-}
-
-/// A store's snapshot transfers in progress, and its totals since it started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SnapshotCounts {
-    /// The number of snapshots being sent.
-    pub sending: u64,
-    /// The number of snapshots being received.
-    pub receiving: u64,
-    /// The number of snapshots completely sent.
-    pub sent: u64,
-    /// The number of snapshots completely received.
-    pub received: u64,
-    /// The total size of the completed transfers, in both directions.
-    pub bytes: u64,
 }
 
 /// The gauges that are computed from the replicas on each scrape.

@@ -22,8 +22,7 @@ use proto::{
     ClusterId, Epoch, LogIndex, PD_REGION, PeerId, RegionId, Term,
     settings::Setting,
     wire::{
-        self, DiskRoom, HeartbeatRequest, HeartbeatResponse, PeerProgress, RegionStatus, SnapshotCounts, StaleReplica,
-        StoreStatus,
+        self, DiskRoom, HeartbeatRequest, HeartbeatResponse, PeerProgress, RegionStatus, StaleReplica, StoreStatus,
     },
 };
 use raftstore::{Instant, ReplicaStatus, Role, StoreHandle};
@@ -444,7 +443,7 @@ impl Heartbeat {
             available_bytes: disk.available_bytes,
             boot_id: self.membership.boot_id(),
             stopping: self.stopping.load(Ordering::Relaxed),
-            snapshots: Some(self.snapshots()),
+            snapshots: Some(self.store.snapshots()),
             slow_score: self.store.slow_score(),
             room: self.store.disk_room() as i32,
             cpu_percent,
@@ -468,17 +467,6 @@ impl Heartbeat {
             recovery_plans: if due.full { self.membership.recovery_plans().unwrap_or_default() } else { vec![] },
             safe_point: Some(self.old_versions.report()),
             stale: if due.full { replicas.iter().filter_map(orphan_candidate).collect() } else { vec![] },
-        }
-    }
-
-    fn snapshots(&self) -> SnapshotCounts {
-        let counts = self.store.snapshots();
-        SnapshotCounts {
-            sending: counts.sending,
-            receiving: counts.receiving,
-            sent: counts.sent,
-            received: counts.received,
-            bytes: counts.bytes,
         }
     }
 

@@ -26,7 +26,7 @@ use crate::{
     debt::{LARGE_WRITES_STOP_DEBT, RegionDebt},
     effect::{AdminChange, AdminRequest, Effects, Event, ProposeRequest, ReplicaObservation, RequestOutcome},
     engine::{Engine, EngineError, Observer, Snapshot, SortedRecords},
-    metrics::{Metrics, ReplicaGaugeSample, SnapshotCounts},
+    metrics::{Metrics, ReplicaGaugeSample},
     region::{ReplicaView, Role, merge::is_newer_epoch, message},
     snapshot::{MAX_INCOMING_SNAPSHOTS, SnapshotReceiver},
     verify::HashedReplica,
@@ -465,7 +465,7 @@ impl StoreHandle {
     }
 
     /// Returns the counts of snapshots sent and received.
-    pub fn snapshots(&self) -> SnapshotCounts {
+    pub fn snapshots(&self) -> wire::SnapshotCounts {
         self.shared.metrics.snapshots()
     }
 
