@@ -39,8 +39,6 @@ pub enum Event {
     Admin(AdminRequest),
     /// Start an election in the region now.
     Campaign(RegionId),
-    /// Messages to a store were lost, as far as the transport knows.
-    Unreachable(StoreId),
     /// The [`LogWrite`]s up to this sequence number are done, and synced if they asked for it.
     LogWritten(u64),
     /// The applier has finished [`ApplyTask`]s, with these results.
@@ -166,8 +164,6 @@ pub struct Effects {
     /// A sign that this store or a quorum of others has lost acknowledged entries.
     pub log_conflict: Option<LogConflict>,
 }
-
-impl Effects {}
 
 /// The result of a request that a caller made through `StoreHandle`.
 #[derive(Clone, Debug, PartialEq)]

@@ -501,12 +501,6 @@ impl StoreHandle {
         &self.shared.config
     }
 
-    /// Reports that messages to `store` were lost, so that leaders go back to probing its replicas.
-    pub fn unreachable(&self, store: StoreId) {
-        // Ignore the error, which only means that the store is stopping.
-        let _ = self.shared.inbox.push(Event::Unreachable(store));
-    }
-
     /// Like [`StoreHandle::transfer_leader`], but at any epoch and without waiting for the result. Does nothing if this
     /// replica is not the leader.
     pub fn transfer(&self, region: RegionId, to: StoreId) {

@@ -548,18 +548,6 @@ impl Replica {
         self.handle_role_change(now, out);
     }
 
-    /// Makes a leader probe its peer on `store` again after lost messages. Returns whether there is such a peer to
-    /// probe.
-    pub(crate) fn report_unreachable(&mut self, store: StoreId) -> bool {
-        match self.region.peer_on(store) {
-            Some(peer) if self.is_leader() => {
-                self.raw_node.report_unreachable(peer.id.0);
-                true
-            }
-            _ => false,
-        }
-    }
-
     /// Records that the log writes up to the raft-rs `Ready` with this number are complete.
     pub(crate) fn on_persisted(&mut self, number: u64) {
         self.persist_and_apply_progress.persisted_ready_number =

@@ -262,7 +262,6 @@ impl StoreCore {
                     replica.campaign(now, out);
                 }
             }
-            Event::Unreachable(store) => self.report_unreachable(store),
             Event::LogWritten(sequence) => self.on_log_written(now, sequence, out),
             Event::Applied(results) => {
                 for result in results {
@@ -369,14 +368,6 @@ impl StoreCore {
         for region in regions {
             if let Some(replica) = self.replica_mut_noting_output(*region) {
                 replica.send_commit_index(store);
-            }
-        }
-    }
-
-    fn report_unreachable(&mut self, store: StoreId) {
-        for (region, replica) in &mut self.replicas {
-            if replica.report_unreachable(store) {
-                self.regions_with_output.insert(*region);
             }
         }
     }
