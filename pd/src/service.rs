@@ -383,19 +383,17 @@ impl Service {
         }
 
         let writer = self.write_lock.lock().await;
-        let first = self.take_ids(Sequence::Callers, count, Vec::new()).await?;
+        let first = self.take_ids(Sequence::Callers, count).await?;
         drop(writer);
         Ok(AllocIdsResponse { first, count })
     }
 
-    /// Allocates `count` ids and returns the first. The sequence's new counter is persisted atomically with the writes
-    /// in `more`. The caller must hold `write_lock`.
-    async fn take_ids(&self, from: Sequence, count: u32, more: Vec<MetaWrite>) -> Result<u64, RequestError> {
+    /// Allocates `count` ids and returns the first, once the sequence's new counter is persisted. The caller must hold
+    /// `write_lock`.
+    async fn take_ids(&self, from: Sequence, count: u32) -> Result<u64, RequestError> {
         let allocated = self.state.lock().ids.take(from, count);
         let (first, next) = allocated.ok_or_else(|| RequestError::Refused("the ids are used up".into()))?;
-        let mut writes = more;
-        writes.push((keys::next_id(from), Some(keys::encode_u64(next))));
-        self.write(writes).await?;
+        self.write(vec![(keys::next_id(from), Some(keys::encode_u64(next)))]).await?;
         Ok(first)
     }
 

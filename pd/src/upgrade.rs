@@ -1,17 +1,12 @@
 //! Pure functions that decide when a rolling upgrade may raise the cluster version. `proto::version` describes the two
 //! phases: raising the target version, and activating it.
 
-use proto::wire::{ClusterVersion, Store, StoreState};
+use proto::wire::{ClusterVersion, Store};
 
 use crate::{ClockReading, Cluster};
 
 /// The longest time without a heartbeat, in ms, for which a store still counts as running. Stores report once a second.
 const SILENCE_MAX_MS: u64 = 2_000;
-
-/// The stores that have not been removed.
-fn members(cluster: &Cluster) -> impl Iterator<Item = &Store> {
-    cluster.store_ids().filter_map(|id| cluster.store(id)).filter(|store| store.state() != StoreState::Removed)
-}
 
 /// Phase 1 of finalizing an upgrade: returns the cluster version with its target raised to the highest version that all
 /// stores support.
@@ -19,7 +14,7 @@ fn members(cluster: &Cluster) -> impl Iterator<Item = &Store> {
 /// The version is unchanged if no store supports a higher one. The error names the stores that are silent or still run
 /// an old release.
 pub fn raise_target(version: ClusterVersion, cluster: &Cluster, now: ClockReading) -> Result<ClusterVersion, String> {
-    let max_versions = || members(cluster).map(|store| store.reported_build().max_version);
+    let max_versions = || cluster.members().map(|store| store.reported_build().max_version);
     let lowest = max_versions().min().unwrap_or(0);
     let highest = max_versions().max().unwrap_or(0);
     if highest <= version.target {
@@ -38,7 +33,7 @@ pub fn raise_target(version: ClusterVersion, cluster: &Cluster, now: ClockReadin
         (build.max_version <= version.target)
             .then(|| format!("store {} ({}) still runs release {}: upgrade it", store.id, store.address, build.release))
     };
-    let obstacles = Vec::from_iter(members(cluster).filter_map(obstacle));
+    let obstacles = Vec::from_iter(cluster.members().filter_map(obstacle));
     if !obstacles.is_empty() {
         return Err(format!("the upgrade cannot be finalized: {}", obstacles.join("; ")));
     }
@@ -49,5 +44,5 @@ pub fn raise_target(version: ClusterVersion, cluster: &Cluster, now: ClockReadin
 /// until every store has synced that target to disk, or if it is already active.
 pub fn activate(version: ClusterVersion, cluster: &Cluster) -> Option<ClusterVersion> {
     let is_synced = |store: &Store| store.synced_version >= version.target;
-    (version.active < version.target && members(cluster).all(is_synced)).then(|| ClusterVersion::at(version.target))
+    (version.active < version.target && cluster.members().all(is_synced)).then(|| ClusterVersion::at(version.target))
 }

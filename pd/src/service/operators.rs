@@ -105,7 +105,7 @@ impl Service {
         let count = plan.wants_ids(peers);
         if count > 0 {
             let _writer = self.write_lock.lock().await;
-            let first = self.take_ids(Sequence::Cluster, count, Vec::new()).await?;
+            let first = self.take_ids(Sequence::Cluster, count).await?;
             plan.give_ids(first, peers);
         }
 

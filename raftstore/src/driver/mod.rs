@@ -132,14 +132,9 @@ impl RunningStore {
         let snapshots = snapshots::SnapshotWorkers::start(&drivers, handle.clone())?;
         let hasher = hasher::ConsistencyHashWorker::start(&drivers, handle.clone())?;
 
+        let hash_queue = hasher.queue.clone();
         let store_loop = StoreLoop {
-            apply_driver: apply::ApplyDriver::start(
-                &drivers,
-                core.config(),
-                handle.clone(),
-                hasher.queue.clone(),
-                work,
-            )?,
+            apply_driver: apply::ApplyDriver::start(&drivers, core.config(), handle.clone(), hash_queue, work)?,
             core,
             handle: handle.clone(),
             log_engine: drivers.log,

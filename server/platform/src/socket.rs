@@ -25,7 +25,7 @@ const FRAMES_PREFACE: [u8; 8] = *b"FLAREDB1";
 /// The first byte of a connection that relays a client's SQL session to another node. It precedes the TLS handshake.
 pub const SESSION_MARKER: u8 = 0xF4;
 
-/// TCP, or TLS over TCP.
+/// A TCP, TLS or Unix socket.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 

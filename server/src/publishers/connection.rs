@@ -3,12 +3,13 @@
 use async_trait::async_trait;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use catalog::error::{SqlError, SqlResult, SqlState, sqlstate};
+use platform::socket::Socket;
 use postgres_protocol::message::{
     backend::{ErrorResponseBody, Header, Message},
     frontend,
 };
 use replication::subscription::{Connection, TextRow};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_postgres::fallible_iterator::FallibleIterator;
 
 use super::connection_failure;
@@ -23,11 +24,6 @@ const READ_BYTES: usize = 128 << 10;
 const LONG_MESSAGE_BYTES: usize = 4 << 20;
 /// The length of a message's type and length.
 const HEADER_BYTES: usize = 5;
-
-/// A TCP, TLS or Unix socket.
-pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 pub(super) struct ReplicationConnection {
     socket: Box<dyn Socket>,

@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use catalog::error::{SqlError, SqlResult};
 use futures::{StreamExt, stream::FuturesUnordered};
-use platform::{resolver::Resolver, socket::connect_tcp};
+use platform::{
+    resolver::Resolver,
+    socket::{Socket, connect_tcp},
+};
 use postgres_protocol::{
     authentication::{
         md5_hash,
@@ -30,7 +33,7 @@ use tokio_rustls::{
 use tools::postgres_client::plain_text_warning;
 
 use super::{
-    connection::{ReplicationConnection, Socket, server_error},
+    connection::{ReplicationConnection, server_error},
     connection_failure,
 };
 
