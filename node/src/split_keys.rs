@@ -84,7 +84,7 @@ pub fn between(first: &[u8], last: &[u8]) -> Option<Bytes> {
 }
 
 /// Divides a region into parts of similar size.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct SplitKeyFinder {
     range: KeyRange,
     /// The target size of each region that results from the split, in bytes.
@@ -105,17 +105,8 @@ struct SplitKeyFinder {
 impl SplitKeyFinder {
     /// Creates a finder of split keys that divide about `total` bytes into `parts` parts.
     fn new(range: KeyRange, total: u64, parts: usize) -> Self {
-        let part = (total / parts.max(1) as u64).max(1);
-        SplitKeyFinder {
-            range,
-            part_bytes: part,
-            max_split_keys: parts.saturating_sub(1),
-            scanned_bytes: 0,
-            split_keys: vec![],
-            nearest_boundary: None,
-            candidate_key: None,
-            last_key: None,
-        }
+        let part_bytes = (total / parts.max(1) as u64).max(1);
+        SplitKeyFinder { range, part_bytes, max_split_keys: parts.saturating_sub(1), ..Default::default() }
     }
 
     fn target_bytes(&self) -> u64 {

@@ -29,6 +29,7 @@ struct RemoteStore {
 }
 
 /// The liveness and disk space of other stores, and the time of the last local log sync.
+#[derive(Default)]
 pub(super) struct StoreLiveness {
     remote_stores: BTreeMap<StoreId, RemoteStore>,
     /// The other stores whose free disk space is below their reserve.
@@ -48,16 +49,7 @@ pub(super) struct StoreLiveness {
 
 impl StoreLiveness {
     pub(super) fn new(now: Instant) -> Self {
-        StoreLiveness {
-            remote_stores: BTreeMap::new(),
-            disk_full_stores: Arc::default(),
-            damaged_stores: BTreeSet::new(),
-            tick_count: 0,
-            last_log_sync_at: now,
-            heartbeat_targets: BTreeSet::new(),
-            is_pd_unreachable: false,
-            own_debt: 0,
-        }
+        StoreLiveness { last_log_sync_at: now, ..Default::default() }
     }
 
     /// Records a completed log sync.
