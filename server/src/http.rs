@@ -10,9 +10,7 @@ use axum::{
     body::{self, Body, Bytes, HttpBody},
     extract::{Request, State},
     http::{StatusCode, header},
-    middleware::{
-        Next, {self},
-    },
+    middleware::{self, Next},
     response::{IntoResponse, Response},
     routing::get,
 };
@@ -28,10 +26,7 @@ use platform::{
     descriptors::Descriptors,
     preauth_limit::{self, PreauthListener, PreauthPermit},
     socket::Socket,
-    tls::{
-        certificate::CertificateRole,
-        {self},
-    },
+    tls::{self, certificate::CertificateRole},
 };
 use tokio::{
     net::{TcpListener, TcpStream},

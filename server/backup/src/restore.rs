@@ -12,9 +12,7 @@ use tools::progress;
 
 use super::{
     Nodes, RestorePoint,
-    format::{
-        FileEntry, {self},
-    },
+    format::{self, FileEntry},
     nodes::backup_client,
 };
 

@@ -23,13 +23,9 @@ mod start;
 use clap::{Parser, Subcommand};
 use tools::{
     cert,
-    ctl::{
-        CtlOptions, {self},
-    },
+    ctl::{self, CtlOptions},
     remote,
-    workload::{
-        WorkloadOptions, {self},
-    },
+    workload::{self, WorkloadOptions},
 };
 
 use self::{demo::DemoOptions, start::StartCommand};

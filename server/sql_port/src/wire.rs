@@ -27,9 +27,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::{
     backend::Backend,
     backlog::{self, Backlog, PROGRESS_BYTES, STALL_CHECK_INTERVAL},
-    guard::{
-        BadFrame, BadStartup, Frame, {self},
-    },
+    guard::{self, BadFrame, BadStartup, Frame},
     long_message::{LONG_MESSAGE_BYTES, LongMessage, MessageBudget, SkippedMessage},
 };
 

@@ -28,14 +28,12 @@ use platform::{
     descriptors::Descriptors,
     peer_check,
     port_secret::{Callees, handshake as secret_handshake, socket_owner},
-    preauth_limit::{
-        PreauthListener, PreauthPermit, {self},
-    },
+    preauth_limit::{self, PreauthListener, PreauthPermit},
     relay,
     socket::{FRAMES_MARKER, SESSION_MARKER, Socket},
     tls::{
+        self,
         certificate::{CertificateRole, Subject},
-        {self},
     },
 };
 use sql_port::{SqlListener, grpc_calls::ConnectionMemory};

@@ -26,9 +26,7 @@ use self::{load::LoadOptions, nodes::Nodes, ports::PortAllocator};
 use super::{hangup::Hangups, start::ShutdownSignals};
 use crate::{
     banner::{self, Ports},
-    logging::{
-        LogOptions, {self},
-    },
+    logging::{self, LogOptions},
 };
 
 /// The upper limit of `--nodes`. A larger cluster on one machine would demonstrate nothing more.
