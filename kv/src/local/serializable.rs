@@ -123,7 +123,7 @@ async fn rows_that_were_locked_and_let_go_were_read() {
         if savepoint {
             txn.roll_back_to(&back).await.unwrap();
         } else {
-            txn.unlock_rows(&[to_bytes("a")], place);
+            txn.unlock_rows(&[to_bytes("a")], place).await;
         }
 
         txn.put(to_bytes("d"), to_bytes("1")).unwrap();

@@ -18,7 +18,7 @@ use crate::{
 
 impl Txn {
     /// Releases the locks on `keys`, for rows that turned out not to be needed. Locks taken before `place` stay held.
-    pub fn unlock_rows(&self, keys: &[Bytes], place: LockPlace) {
+    pub async fn unlock_rows(&self, keys: &[Bytes], place: LockPlace) {
         self.record_read_under_locks();
         let released = {
             let mut state = self.inner.state.lock();
@@ -28,7 +28,8 @@ impl Txn {
             state.track_unlocked_rows_as_reads(released.values().flatten());
             released
         };
-        self.inner.client.release_rows_in_background(self.inner.start_ts, released);
+        // A release in the background could end a later lock of the same row.
+        self.client().release_row_locks_and_wait(self.start_ts(), released).await;
     }
 
     /// Takes the row locks on `keys` out of the transaction, so that they can outlive it. They are held until the

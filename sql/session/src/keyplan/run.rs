@@ -693,7 +693,7 @@ where
     let is_returned = |key: &Bytes| rows.iter().any(|row| row.key == *key);
     keys_to_unlock.retain(|key| !is_returned(key) && !rejected_keys.contains(key));
     if !keys_to_unlock.is_empty() {
-        txn.unlock_rows(&keys_to_unlock, place);
+        Box::pin(txn.unlock_rows(&keys_to_unlock, place)).await;
     }
 
     // A row that is locked but not written does not keep another transaction's ON CONFLICT DO NOTHING waiting.
