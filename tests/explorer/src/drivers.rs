@@ -297,7 +297,9 @@ impl RegionStore for Replicas {
     }
 
     fn applied(&self, target: &Target) -> Option<(Arc<ReplicaView>, LogIndex)> {
-        Some((self.replica_view(target.region)?, self.with_group(target.region, |group| group.applied)))
+        let applied = self.with_group(target.region, |group| group.applied);
+        self.host.world.lock().record_input(Actor::Store(self.store), applied.0);
+        Some((self.replica_view(target.region)?, applied))
     }
 
     fn applied_snapshot(&self, target: &Target, index: LogIndex) -> Option<RegionSnapshot> {

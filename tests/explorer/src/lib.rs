@@ -11,8 +11,8 @@
 //! messages arrive, a last transaction reads all rows, and `isolation_checker` judges what the clients have seen. A
 //! panic and a run that does not end are violations too.
 //!
-//! The simulator draws a few schedules of a large cluster from seeds. The explorer has no seed, and leaves no schedule
-//! out within its [`Bounds`].
+//! The simulator draws a few schedules of a large cluster from seeds. The explorer has no seed, and tries all
+//! schedules of its model within its [`Bounds`].
 //!
 //! # Method
 //!
@@ -28,9 +28,12 @@
 //!
 //! # What it leaves out
 //!
-//! - Raft is a log whose entries commit in order, on both replicas at once. There are no splits and no restarts.
+//! - Raft is a log whose entries commit in order, on both replicas at once. A leader learns at once that it is
+//!   deposed. There are no splits and no restarts.
 //! - A task runs from one wait to the next without interruption, so races between threads do not show.
-//! - A reply arrives in the step that produces it. A late one would only delay the client's next requests.
+//! - A reply arrives in the step that produces it. So the replies to parallel requests come in the order of their
+//!   execution, and a reply ages no lease on its way.
+//! - What is still in flight after the last transaction has ended arrives in one order, and without a fault.
 //! - Time stands still, except in a fault and while nothing else can happen. All clocks agree.
 //! - A client that waits for another transaction's lock asks again only after a write, a fault or a wait.
 

@@ -143,4 +143,10 @@ pub const SCENARIOS: &[Scenario] = &[
             client("writer 2", Block, &[LockAndAppend(1), ReadFresh(3)]),
         ],
     },
+    Scenario {
+        name: "speculation_under_lock",
+        level: Level::Serializable,
+        disabled_shortcuts: &[],
+        programs: &[FOREIGN_KEY[0], on_node(1, client("writer 2", Speculative, &[LockAndAppend(1), ReadFresh(3)]))],
+    },
 ];

@@ -163,7 +163,10 @@ impl World {
 
     /// Returns a hash that is the same for schedules which have given each actor the same inputs.
     pub fn fingerprint(&self) -> u64 {
-        hash((self.input_hashes, self.last_ts.0))
+        // The count of preemptions depends on whom the messages serve.
+        let count_for = |client| self.messages.iter().filter(|message| message.client == client).count();
+        let message_counts: [usize; MAX_CLIENTS] = std::array::from_fn(count_for);
+        hash((self.input_hashes, self.last_ts.0, message_counts))
     }
 
     fn slot_of(actor: Actor) -> usize {
