@@ -3,27 +3,30 @@
 //! Each partition writes its own files, under temporary names, and returns one row for each. The gateway keeps the
 //! files that the successful run has reported; see [`interchange::Export`].
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use catalog::types::ColumnType;
 use datafusion::{
-    common::{Result, internal_err, tree_node::TreeNodeRecursion},
+    common::{Result, internal_err},
     execution::{
         SendableRecordBatchStream, TaskContext,
         memory_pool::{MemoryConsumer, MemoryReservation},
     },
-    physical_expr::{EquivalenceProperties, PhysicalExpr},
+    physical_expr::EquivalenceProperties,
     physical_plan::{
-        DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, Partitioning, PlanProperties,
-        execution_plan::EmissionType, stream::RecordBatchStreamAdapter,
+        ExecutionPlan, ExecutionPlanProperties, Partitioning, PlanProperties, execution_plan::EmissionType,
+        stream::RecordBatchStreamAdapter,
     },
 };
 use futures::{TryStreamExt, stream};
 use interchange::{Encoder, ExportSpec, PartFile, PartWriter};
 
-use crate::failure::external;
+use crate::{
+    failure::external,
+    operator::{display_as_name, operator_methods},
+};
 
 /// A part may take this many bytes of memory even if the pool refuses them. Above it, a refusal ends the part early.
 const MIN_PART_BYTES: usize = 4 << 20;
@@ -66,34 +69,17 @@ impl ParquetExport {
     }
 }
 
-impl DisplayAs for ParquetExport {
-    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+display_as_name!(ParquetExport);
 
 impl ExecutionPlan for ParquetExport {
-    fn name(&self) -> &str {
-        "ParquetExport"
-    }
+    operator_methods!("ParquetExport", input = input);
 
     fn properties(&self) -> &Arc<PlanProperties> {
         &self.properties
     }
 
-    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
-        vec![&self.input]
-    }
-
     fn benefits_from_input_partitioning(&self) -> Vec<bool> {
         vec![false]
-    }
-
-    fn apply_expressions(
-        &self,
-        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
     }
 
     fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {

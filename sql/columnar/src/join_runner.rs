@@ -8,7 +8,7 @@ use std::{fmt, sync::Arc};
 
 use arrow::{array::RecordBatch, compute::concat_batches, datatypes::SchemaRef};
 use datafusion::{
-    common::{Result, internal_err, resources_err, tree_node::TreeNodeRecursion},
+    common::{Result, internal_err, resources_err},
     execution::{
         SendableRecordBatchStream, SpillFile, TaskContext,
         memory_pool::{MemoryConsumer, MemoryLimit, MemoryReservation, UnboundedMemoryPool},
@@ -16,7 +16,7 @@ use datafusion::{
     },
     physical_expr::PhysicalExpr,
     physical_plan::{
-        DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, PlanProperties, SpillManager,
+        ExecutionPlan, ExecutionPlanProperties, PlanProperties, SpillManager,
         coop::cooperative,
         joins::{HashJoinExec, PartitionMode},
         metrics::{ExecutionPlanMetricsSet, MetricsSet, SpillMetrics, Time},
@@ -33,6 +33,7 @@ use parking_lot::Mutex;
 
 use crate::{
     memory_pool::{batch_bytes, context_of},
+    operator::{display_as_name, operator_methods},
     probe_slicer::slices,
     query_lease::QueryLease,
     spill_files::EXTENT_BYTES,
@@ -75,30 +76,13 @@ impl JoinRunner {
     }
 }
 
-impl DisplayAs for JoinRunner {
-    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+display_as_name!(JoinRunner);
 
 impl ExecutionPlan for JoinRunner {
-    fn name(&self) -> &str {
-        "JoinRunner"
-    }
+    operator_methods!("JoinRunner", input = input);
 
     fn properties(&self) -> &Arc<PlanProperties> {
         self.input.properties()
-    }
-
-    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
-        vec![&self.input]
-    }
-
-    fn apply_expressions(
-        &self,
-        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
     }
 
     fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {

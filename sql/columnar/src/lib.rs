@@ -28,6 +28,7 @@ mod failure;
 mod join_runner;
 mod kernel;
 mod memory_pool;
+mod operator;
 mod optimizer;
 mod physical;
 mod poll_queue;

@@ -4,18 +4,17 @@
 //! return. With many partners and a condition that rejects them, that takes minutes. Meanwhile the query cannot be
 //! cancelled, and its thread serves no other query.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use arrow::array::RecordBatch;
 use datafusion::{
     common::{
         Result, internal_err,
-        tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+        tree_node::{Transformed, TreeNode},
     },
     execution::{SendableRecordBatchStream, TaskContext},
-    physical_expr::PhysicalExpr,
     physical_plan::{
-        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties,
+        ExecutionPlan, PlanProperties,
         joins::{HashJoinExec, NestedLoopJoinExec},
         stream::RecordBatchStreamAdapter,
     },
@@ -26,7 +25,11 @@ use futures::{
 };
 use tokio::time::Instant;
 
-use crate::{query_lease::QueryLease, state::BATCH_ROWS};
+use crate::{
+    operator::{display_as_name, operator_methods},
+    query_lease::QueryLease,
+    state::BATCH_ROWS,
+};
 
 /// The time that a join should take for one slice at most.
 const SLICE_TIME: Duration = Duration::from_millis(100);
@@ -37,30 +40,13 @@ const MAX_GROWTH: usize = 8;
 #[derive(Debug)]
 pub struct ProbeSlicer(pub Arc<dyn ExecutionPlan>);
 
-impl DisplayAs for ProbeSlicer {
-    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+display_as_name!(ProbeSlicer);
 
 impl ExecutionPlan for ProbeSlicer {
-    fn name(&self) -> &str {
-        "ProbeSlicer"
-    }
+    operator_methods!("ProbeSlicer", input = 0);
 
     fn properties(&self) -> &Arc<PlanProperties> {
         self.0.properties()
-    }
-
-    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
-        vec![&self.0]
-    }
-
-    fn apply_expressions(
-        &self,
-        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
     }
 
     fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {

@@ -3,19 +3,18 @@
 //! A constant, a join or a window function copies one value into each row of a batch. DataFusion allocates that batch
 //! at once, and does not ask its memory pool.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray};
 use catalog::{TableDescriptor, error::SqlResult};
 use datafusion::{
     common::{
         Result, internal_err,
-        tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+        tree_node::{Transformed, TreeNode},
     },
     execution::{SendableRecordBatchStream, TaskContext},
-    physical_expr::PhysicalExpr,
     physical_plan::{
-        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties,
+        ExecutionPlan, PlanProperties,
         joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec},
         stream::RecordBatchStreamAdapter,
         windows::{BoundedWindowAggExec, WindowAggExec},
@@ -25,6 +24,7 @@ use futures::StreamExt;
 
 use crate::{
     failure::external,
+    operator::{display_as_name, operator_methods},
     state::{BATCH_ROWS, TARGET_PARTITIONS},
 };
 
@@ -57,30 +57,13 @@ fn longest_value(column: &ArrayRef) -> usize {
 #[derive(Debug)]
 pub struct RepeatCheck(pub Arc<dyn ExecutionPlan>);
 
-impl DisplayAs for RepeatCheck {
-    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+display_as_name!(RepeatCheck);
 
 impl ExecutionPlan for RepeatCheck {
-    fn name(&self) -> &str {
-        "RepeatCheck"
-    }
+    operator_methods!("RepeatCheck", input = 0);
 
     fn properties(&self) -> &Arc<PlanProperties> {
         self.0.properties()
-    }
-
-    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
-        vec![&self.0]
-    }
-
-    fn apply_expressions(
-        &self,
-        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
     }
 
     fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {

@@ -12,18 +12,20 @@ use arrow::{
     datatypes::{Field, Schema},
 };
 use datafusion::{
-    common::{DFSchemaRef, Result, tree_node::TreeNodeRecursion},
+    common::{DFSchemaRef, Result},
     execution::{SendableRecordBatchStream, TaskContext},
     logical_expr::{Expr, Extension, LogicalPlan, UserDefinedLogicalNodeCore},
-    physical_expr::{EquivalenceProperties, PhysicalExpr},
+    physical_expr::EquivalenceProperties,
     physical_plan::{
-        DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties,
+        ExecutionPlan, Partitioning, PlanProperties,
         coop::cooperative,
         execution_plan::{Boundedness, EmissionType, SchedulingType},
         stream::RecordBatchStreamAdapter,
     },
 };
 use table::spill::Reservation;
+
+use crate::operator::{display_as_name, operator_methods};
 
 /// A logical plan with the physical plan that computes it.
 #[derive(Clone, Debug)]
@@ -151,34 +153,17 @@ impl fmt::Debug for SubplanScan {
     }
 }
 
-impl DisplayAs for SubplanScan {
-    fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+display_as_name!(SubplanScan);
 
 impl ExecutionPlan for SubplanScan {
-    fn name(&self) -> &str {
-        "SubplanScan"
-    }
+    operator_methods!("SubplanScan");
 
     fn properties(&self) -> &Arc<PlanProperties> {
         &self.properties
     }
 
-    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
-        Vec::new()
-    }
-
     fn with_new_children(self: Arc<Self>, _children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
         Ok(self)
-    }
-
-    fn apply_expressions(
-        &self,
-        _visit: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
     }
 
     fn execute(&self, _partition: usize, _task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {

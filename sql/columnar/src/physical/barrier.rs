@@ -3,15 +3,17 @@
 //! DataFusion derives orders, constants and equal columns for each operator, and its sorts, aggregations and windows
 //! skip work because of them. Some of that is wrong: a constant below an outer join still counts as one above it.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use arrow::compute::SortOptions;
 use datafusion::{
-    common::{Result, internal_datafusion_err, internal_err, tree_node::TreeNodeRecursion},
+    common::{Result, internal_datafusion_err, internal_err},
     execution::{SendableRecordBatchStream, TaskContext},
-    physical_expr::{EquivalenceProperties, PhysicalExpr, PhysicalSortExpr, expressions::Column},
-    physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, PlanProperties},
+    physical_expr::{EquivalenceProperties, PhysicalSortExpr, expressions::Column},
+    physical_plan::{ExecutionPlan, ExecutionPlanProperties, PlanProperties},
 };
+
+use crate::operator::{display_as_name, operator_methods};
 
 /// The order of a primary key's columns.
 pub const ASCENDING: SortOptions = SortOptions { descending: false, nulls_first: false };
@@ -44,30 +46,13 @@ impl PropertyBarrier {
     }
 }
 
-impl DisplayAs for PropertyBarrier {
-    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+display_as_name!(PropertyBarrier);
 
 impl ExecutionPlan for PropertyBarrier {
-    fn name(&self) -> &str {
-        "PropertyBarrier"
-    }
+    operator_methods!("PropertyBarrier", input = input);
 
     fn properties(&self) -> &Arc<PlanProperties> {
         &self.properties
-    }
-
-    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
-        vec![&self.input]
-    }
-
-    fn apply_expressions(
-        &self,
-        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
     }
 
     fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {

@@ -10,9 +10,9 @@ use arrow::{
 use bytes::Bytes;
 use catalog::{Table, TableDescriptor, error::SqlError, oids};
 use datafusion::{
-    common::{DataFusionError, Result, tree_node::TreeNodeRecursion},
+    common::{DataFusionError, Result},
     execution::{SendableRecordBatchStream, TaskContext},
-    physical_expr::{EquivalenceProperties, PhysicalExpr, PhysicalSortExpr, expressions::Column},
+    physical_expr::{EquivalenceProperties, PhysicalSortExpr, expressions::Column},
     physical_plan::{
         DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties,
         coop::cooperative,
@@ -42,7 +42,7 @@ use super::{
     predicate::Predicate,
     store::{chunk_of, page_of},
 };
-use crate::{failure::external, query_lease::QueryLease, state::BATCH_ROWS};
+use crate::{failure::external, operator::operator_methods, query_lease::QueryLease, state::BATCH_ROWS};
 
 /// The number of keys fetched per request. Each request yields one batch.
 const POINTS_PER_BATCH: usize = 256;
@@ -217,27 +217,14 @@ impl DisplayAs for RegionScan {
 }
 
 impl ExecutionPlan for RegionScan {
-    fn name(&self) -> &str {
-        "RegionScan"
-    }
+    operator_methods!("RegionScan");
 
     fn properties(&self) -> &Arc<PlanProperties> {
         &self.properties
     }
 
-    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
-        Vec::new()
-    }
-
     fn with_new_children(self: Arc<Self>, _children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
         Ok(self)
-    }
-
-    fn apply_expressions(
-        &self,
-        _visit: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
     }
 
     fn metrics(&self) -> Option<MetricsSet> {
