@@ -52,8 +52,6 @@ sqlstates! {
     CHARACTER_NOT_IN_REPERTOIRE = "22021";
     /// invalid_parameter_value: an argument, option or setting has an invalid value.
     INVALID_PARAMETER_VALUE = "22023";
-    /// untranslatable_character: a character has no equivalent in the target encoding.
-    UNTRANSLATABLE_CHARACTER = "22P05";
     /// sequence_generator_limit_exceeded: a sequence without CYCLE has reached its limit.
     SEQUENCE_GENERATOR_LIMIT_EXCEEDED = "2200H";
     /// invalid_text_representation: a text is not valid input for its type.
@@ -74,8 +72,6 @@ sqlstates! {
     UNIQUE_VIOLATION = "23505";
     /// exclusion_violation: a row conflicts with another under an exclusion constraint.
     EXCLUSION_VIOLATION = "23P01";
-    /// invalid_cursor_state: the cursor's current state does not allow the operation.
-    INVALID_CURSOR_STATE = "24000";
     /// active_sql_transaction: the command is not allowed in a transaction that is in progress.
     ACTIVE_SQL_TRANSACTION = "25001";
     /// read_only_sql_transaction: a write in a read-only transaction.
@@ -132,8 +128,6 @@ sqlstates! {
     DUPLICATE_PREPARED_STATEMENT = "42P05";
     /// duplicate_cursor: a cursor with this name already exists.
     DUPLICATE_CURSOR = "42P03";
-    /// duplicate_schema: a schema with this name already exists.
-    DUPLICATE_SCHEMA = "42P06";
     /// duplicate_database: a database with this name already exists.
     DUPLICATE_DATABASE = "42P04";
     /// duplicate_table: a table or other relation with this name already exists.
@@ -146,16 +140,8 @@ sqlstates! {
     INVALID_COLUMN_REFERENCE = "42P10";
     /// wrong_object_type: the command does not apply to this kind of object.
     WRONG_OBJECT_TYPE = "42809";
-    /// indeterminate_datatype: the type of a parameter or expression cannot be inferred.
-    INDETERMINATE_DATATYPE = "42P18";
     /// datatype_mismatch: an expression does not have the required type.
     DATATYPE_MISMATCH = "42804";
-    /// cannot_coerce: there is no cast between the two types.
-    CANNOT_COERCE = "42846";
-    /// grouping_error: a misuse of GROUP BY or of an aggregate.
-    GROUPING_ERROR = "42803";
-    /// ambiguous_column: a name matches more than one column.
-    AMBIGUOUS_COLUMN = "42702";
     /// reserved_name: the name is reserved for the system, such as one that starts with `pg_`.
     RESERVED_NAME = "42939";
     /// disk_full: there is no disk space left.

@@ -76,15 +76,6 @@ pub struct Collation {
     pub lexeme_cases: LexemeCases,
 }
 
-/// What the rupg library does not know about a column of a view.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ViewColumn {
-    /// The oid of the column's collation, if its type has one.
-    pub collation: Option<u32>,
-    /// The type modifier, which the library loses at a COLLATE clause. −1 if there is none.
-    pub type_mod: i32,
-}
-
 impl Default for Collation {
     /// The collation of a database without a locale.
     fn default() -> Self {

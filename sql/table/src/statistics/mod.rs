@@ -175,9 +175,6 @@ impl TableStatistics {
     }
 }
 
-/// The statistics of a statement's tables, by storage id.
-pub type StatementStatistics = BTreeMap<u64, Arc<TableStatistics>>;
-
 /// One SQL node's cache of table statistics. It also runs that node's automatic ANALYZE.
 pub struct Statistics {
     client: Client,
