@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use analyzer::{
-    Analyzer, ExpressionScope, Place,
+    Analyzer, Place,
     ddl::{CreateIndex, Expression, ExpressionForm, Position},
     deparse::{Deparser, Rows, check_same_trees, select_of},
     table::AssignedColumn,
@@ -119,15 +119,6 @@ impl Binder<'_> {
             TextKind::Assignment(ty, typmod) => {
                 let column = AssignedColumn { name: clause.column, ty, typmod };
                 analyzer.table_expression(&self.table, &node, clause.place, Some(column))
-            }
-            TextKind::DomainCheck(ty) => {
-                let collation = self.catalog.type_of(ty).map_or(0, |row| row.collation);
-                analyzer.standalone(
-                    &node,
-                    Place::DomainCheck,
-                    ExpressionScope::Domain { ty, typmod: -1, collation },
-                    None,
-                )
             }
             _ => analyzer.table_expression(&self.table, &node, clause.place, None),
         };

@@ -24,8 +24,6 @@ pub enum TextKind {
     Expression,
     /// A DEFAULT, GENERATED or USING expression, with an assignment cast to the type with this oid and modifier.
     Assignment(u32, i32),
-    /// A domain's CHECK condition. Holds the oid of the type that the keyword VALUE has in it.
-    DomainCheck(u32),
     /// The text after PARTITION BY.
     PartitionKey,
     /// A CREATE INDEX statement.
