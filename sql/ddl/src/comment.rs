@@ -115,20 +115,10 @@ pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Secur
     };
 
     pending.put_object(Arc::new(ObjectDescriptor {
-        id: older.map_or(id, |older| older.id),
-        kind: ObjectKind::Note,
-        schema: String::new(),
-        name,
         version: older.map_or(0, |older| older.version) + 1,
-        statements: Vec::new(),
-        path: Vec::new(),
         tables: Vec::from_iter(relation),
-        objects: Vec::new(),
         others: numbers.into_iter().chain([text]).collect(),
-        rule_of: None,
-        properties: None,
-        parts: Default::default(),
-        extension: None,
+        ..ObjectDescriptor::with_properties(older.map_or(id, |older| older.id), ObjectKind::Note, name, None)
     }));
     Ok(())
 }

@@ -20,7 +20,7 @@ use super::{
 use crate::ddl::policy::name_parts;
 
 /// A CREATE INDEX statement.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CreateIndex {
     /// The index's name. `None` if the statement gives none, in which case a name is generated.
     pub name: Option<String>,
@@ -134,23 +134,17 @@ impl CreateIndex {
         let predicate = || source.text(source.parenthesized(source.behind(list.end, token::WHERE))).to_owned();
         Ok(CreateIndex {
             name: to_owned_name(&node.conname),
-            table: RelationName::default(),
-            only: false,
-            unique: false,
-            concurrently: false,
-            if_not_exists: false,
             method: require_node(to_owned_name(&node.access_method))?,
             keys,
             included: name_parts(&node.including),
-            nulls_not_distinct: false,
             parameters: storage::read_parameters(&node.options),
             predicate: node.where_clause.is_some().then(predicate),
-            predicate_at: Position::default(),
             exclusion: Some(ExclusionClause {
                 operators,
                 deferral: Deferral::new(node.deferrable, node.initdeferred),
                 key: None,
             }),
+            ..CreateIndex::default()
         })
     }
 
@@ -184,23 +178,17 @@ impl CreateIndex {
         let operators = operators.map(|name| RelationName { schema: None, name: name.to_owned() }).collect();
         Ok(CreateIndex {
             name: to_owned_name(&node.conname),
-            table: RelationName::default(),
-            only: false,
-            unique: false,
-            concurrently: false,
-            if_not_exists: false,
             method: "gist".to_owned(),
             keys: columns.iter().map(index_key).collect(),
             included: name_parts(&node.including),
             nulls_not_distinct: node.nulls_not_distinct,
             parameters: storage::read_parameters(&node.options),
-            predicate: None,
-            predicate_at: Position::default(),
             exclusion: Some(ExclusionClause {
                 operators,
                 deferral: Deferral::new(node.deferrable, node.initdeferred),
                 key,
             }),
+            ..CreateIndex::default()
         })
     }
 

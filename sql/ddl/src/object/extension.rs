@@ -170,20 +170,11 @@ async fn create(
     let statements = extension.statements_in(&schema)?;
     let id = gateway.new_oids(&pending.catalog, 1 + statements.len() as u32).await?;
     let object = ObjectDescriptor {
-        id,
-        kind: ObjectKind::Extension,
         schema: schema.clone(),
-        name: name.clone(),
-        version: 1,
         statements: vec![format!("CREATE EXTENSION \"{name}\"")],
         path: vec![schema],
-        tables: Vec::new(),
-        objects: Vec::new(),
         others: vec![extension.comment.to_owned()],
-        rule_of: None,
-        extension: None,
-        properties: None,
-        parts: PartOids::default(),
+        ..ObjectDescriptor::with_properties(id, ObjectKind::Extension, name.clone(), None)
     };
     add_members(gateway, pending, &object, id + 1, &statements).await?;
     pending.put_object(Arc::new(object));
