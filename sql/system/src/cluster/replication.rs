@@ -23,7 +23,7 @@ use super::{
     sessions::{can_see_activity, client_columns, timestamp_datum},
 };
 
-fn lsn_datum(lsn: u64) -> Datum {
+pub(super) fn lsn_datum(lsn: u64) -> Datum {
     if lsn == 0 { Datum::Null } else { text(Lsn(lsn).to_string()) }
 }
 

@@ -319,7 +319,7 @@ fn add_region_row(
     rows.amend(&policy_columns(&policy.unwrap_or_default()));
 }
 
-fn text_or_null(value: &str) -> Datum {
+pub(super) fn text_or_null(value: &str) -> Datum {
     if value.is_empty() { Datum::Null } else { text(value) }
 }
 

@@ -20,6 +20,8 @@ use replication::{
     },
 };
 
+use super::{replication::lsn_datum, rows::text_or_null, sessions::timestamp_datum};
+
 /// The relations of `pg_catalog` that [`rows`] fills.
 pub const NAMES: [&str; 6] = [
     "pg_replication_origin",
@@ -59,18 +61,6 @@ struct SubscriptionOverview<'a> {
     progress: Progress,
     /// The states of the tables that still exist.
     tables: Vec<TableState>,
-}
-
-fn timestamp_datum(us: u64) -> Datum {
-    if us == 0 { Datum::Null } else { Datum::TimestampTz(us.cast_signed()) }
-}
-
-fn lsn_datum(position: u64) -> Datum {
-    if position == 0 { Datum::Null } else { text(Lsn(position).to_string()) }
-}
-
-fn text_or_null(value: &str) -> Datum {
-    if value.is_empty() { Datum::Null } else { text(value) }
 }
 
 impl<'a> SubscriptionOverview<'a> {
