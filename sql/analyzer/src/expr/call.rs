@@ -254,7 +254,7 @@ impl Analyzer<'_> {
     fn cast_by_name(&self, names: &[&str], operand: &Expr) -> Result<Option<u32>> {
         let Some(row) = self.type_named(names, false)? else { return Ok(None) };
         let is_cast = match self.conversion(operand.ty, row.oid, Coercion::Explicit) {
-            _ if matches!(row.kind, TypeKind::Composite(_) | TypeKind::Shell) => false,
+            _ if matches!(row.kind, TypeKind::Composite(_)) => false,
             _ if operand.ty == oid::UNKNOWN && operand.as_const().is_some() => true,
             Some(Conversion::Relabel) => true,
             // `text(row)` would be confused with a field of that name.

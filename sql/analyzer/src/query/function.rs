@@ -193,7 +193,7 @@ impl Analyzer<'_> {
     }
 
     fn is_pseudo_type(&self, ty: u32) -> Result<bool> {
-        Ok(matches!(self.type_row(ty)?.kind, TypeKind::Pseudo | TypeKind::Shell))
+        Ok(matches!(self.type_row(ty)?.kind, TypeKind::Pseudo))
     }
 
     /// Describes the column of a function that returns no row. Its output parameter names it before the alias does.

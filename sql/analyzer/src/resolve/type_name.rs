@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pg::{
     Error, Level, Result, SqlState,
     ast::{Node, RangeVar, TypeName},
-    catalog::{Type, TypeKind},
+    catalog::Type,
 };
 
 use super::name::FIRST_USER_OID;
@@ -39,16 +39,13 @@ impl Analyzer<'_> {
     pub fn type_name(&mut self, name: &TypeName) -> Result<(u32, i32)> {
         let at = position(name.location);
         let missing =
-            |why: &str| error_at(SqlState::UNDEFINED_OBJECT, format!("type \"{}\" {why}", type_name_text(name)), at);
-        let row = self.type_of_name(name).map_err(or_at(at))?.ok_or_else(|| missing("does not exist"))?;
+            || error_at(SqlState::UNDEFINED_OBJECT, format!("type \"{}\" does not exist", type_name_text(name)), at);
+        let row = self.type_of_name(name).map_err(or_at(at))?.ok_or_else(missing)?;
         let typmod = self.modifier(name, &row).map_err(or_at(at))?;
-        if matches!(row.kind, TypeKind::Shell) {
-            return Err(missing("is only a shell"));
-        }
         Ok((row.oid, typmod))
     }
 
-    /// Returns the oid of the type with a name, which may be a shell. Its modifier is not read.
+    /// Returns the oid of the type with a name. Its modifier is not read.
     pub fn find_type_name(&mut self, name: &TypeName) -> Result<Option<u32>> {
         Ok(self.type_of_name(name).map_err(or_at(position(name.location)))?.map(|row| row.oid))
     }
@@ -111,9 +108,6 @@ impl Analyzer<'_> {
         }
 
         let syntax = |message: String| Err(Error::new(SqlState::SYNTAX_ERROR, message));
-        if matches!(row.kind, TypeKind::Shell) {
-            return syntax(format!("type modifier cannot be specified for shell type \"{}\"", type_name_text(name)));
-        }
         if row.functions.modifier_input == 0 {
             return syntax(format!("type modifier is not allowed for type \"{}\"", type_name_text(name)));
         }

@@ -8,7 +8,7 @@ use std::{
 use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
 use pg::{
     ObjectKind, Value,
-    catalog::{Catalog, Part, Type, TypeFunctions, TypeKind, extension_types},
+    catalog::{Catalog, Part, Type, TypeFunctions, extension_types},
 };
 
 use crate::{
@@ -134,7 +134,7 @@ pub(crate) fn type_row(data_type: &Type, functions: TypeFunctions, default: Opti
         data_type.kind_code(),
         data_type.category,
         data_type.is_preferred,
-        !matches!(data_type.kind, TypeKind::Shell),
+        true,
         layout.delimiter,
         data_type.relation().unwrap_or(0),
         functions.subscript,

@@ -48,8 +48,6 @@ pub enum TypeKind {
     Enum(Vec<EnumLabel>),
     /// A pseudo-type.
     Pseudo,
-    /// A name that CREATE TYPE has reserved without defining it.
-    Shell,
     /// A range.
     Range(Range),
     /// A multirange, with the oid of its range type.
@@ -178,7 +176,7 @@ impl Type {
             TypeKind::Enum(_) => (b'E', word, [3506, 3507, 3532, 3533]),
             TypeKind::Range(_) => (b'R', varying, [3834, 3835, 3836, 3837]),
             TypeKind::Multirange(_) => (b'R', varying, [4231, 4232, 4233, 4234]),
-            TypeKind::Shell | TypeKind::Pseudo => (b'P', word, [2398, 2399, 0, 0]),
+            TypeKind::Pseudo => (b'P', word, [2398, 2399, 0, 0]),
             TypeKind::Base | TypeKind::Domain(_) => (b'U', varying, [0; 4]),
         };
         let analyze = match kind {
@@ -232,7 +230,7 @@ impl Type {
             TypeKind::Composite(_) => b'c',
             TypeKind::Domain(_) => b'd',
             TypeKind::Enum(_) => b'e',
-            TypeKind::Pseudo | TypeKind::Shell => b'p',
+            TypeKind::Pseudo => b'p',
             TypeKind::Range(_) => b'r',
             TypeKind::Multirange(_) => b'm',
         }
