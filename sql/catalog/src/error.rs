@@ -8,6 +8,8 @@ use std::{collections::BTreeSet, fmt};
 use parking_lot::Mutex;
 pub use pg::Redaction;
 
+pub use crate::{sql_bail, sql_error};
+
 /// A five-character error code of PostgreSQL's appendix A.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SqlState(pub &'static str);
@@ -345,6 +347,22 @@ impl SqlError {
 
 /// The result of an operation whose error may be reported to a client.
 pub type SqlResult<T> = Result<T, SqlError>;
+
+/// Builds a [`SqlError`]. The first argument names a constant of [`SqlState`], and the others are those of `format!`.
+#[macro_export]
+macro_rules! sql_error {
+    ($state:ident, $($message:tt)+) => {
+        $crate::error::SqlError::new($crate::error::SqlState::$state, format!($($message)+))
+    };
+}
+
+/// Returns the error of [`sql_error!`](crate::sql_error) from the calling function.
+#[macro_export]
+macro_rules! sql_bail {
+    ($($error:tt)+) => {
+        return Err($crate::sql_error!($($error)+))
+    };
+}
 
 impl SqlError {
     /// Creates a report of severity ERROR with this code and message.

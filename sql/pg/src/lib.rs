@@ -26,11 +26,15 @@
 //!   redaction                  the mark of an error that shows row values
 //!   encoding  hash             the character encodings of clients; the hash function of in-memory indexes
 //!   text_buffer  interrupt     texts that check their growth; the checks for a cancel and for memory
+//!   error_macros               an error from a SQLSTATE and a format string
 //! ```
 //!
 //! A thread that runs a statement needs a large [`stack`]: analysis and evaluation recurse on the statement's nesting.
 //!
 //! Tables, transactions and sessions are outside this crate. Functions reach them through [`Host`].
+
+#[macro_use]
+mod error_macros;
 
 pub mod aggregate;
 pub mod binding;
