@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use pg::{
-    Error, Result, SqlState, Value,
+    Error, Result, Value,
     ast::Node,
     catalog::Relation as Table,
-    oid,
+    oid, pg_error,
     tree::{
         self, Assignment, Case, Column, CteRef, Expr, ExprKind, FromItem, FuncForm, Modify, Overriding, Permissions,
         Query, Relation, Var, WriteKind,
@@ -159,8 +159,7 @@ impl Analyzer<'_> {
         });
 
         let Some((kind, name, _)) = refusal else { return Ok(renumber(condition, 1)) };
-        let message = format!("{kind} columns are not supported in COPY FROM WHERE conditions");
-        Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message)
+        Err(pg_error!(INVALID_COLUMN_REFERENCE, "{kind} columns are not supported in COPY FROM WHERE conditions")
             .with_detail(format!("Column \"{name}\" is a {kind} column.")))
     }
 }

@@ -8,7 +8,7 @@ use pg::{
     ast::Node,
     catalog::{Function, FunctionKind, TypeKind},
     column_definitions::ResultColumn,
-    oid,
+    oid, pg_error,
     tree::{self, Expr, FromItem, Query, Target, Var},
 };
 
@@ -219,8 +219,7 @@ impl Analyzer<'_> {
     /// Builds the cast of `$1` that an assignment of PL/pgSQL applies, ready for `eval`.
     pub fn procedural_cast(&mut self, from: u32, to: u32, typmod: i32) -> Result<Expr> {
         let value = Expr::new(tree::ExprKind::Param(1), from);
-        let refusal =
-            |this: &Self| Error::new(SqlState::CANNOT_COERCE, format!("cannot cast to type {}", this.type_text(to)));
+        let refusal = |this: &Self| pg_error!(CANNOT_COERCE, "cannot cast to type {}", this.type_text(to));
         let mut cast = self.coerce(value, to, typmod, Coercion::Procedural, None)?.ok_or_else(|| refusal(self))?;
         self.assign_collations(&mut cast)?;
         self.finish_expression(cast)
@@ -233,10 +232,7 @@ impl Analyzer<'_> {
             !is_polymorphic(*ty) && self.find_type(*ty).is_some_and(|row| matches!(row.kind, TypeKind::Pseudo))
         };
         let refuse = |usage: &str, ty: u32| {
-            Error::new(
-                SqlState::INVALID_FUNCTION_DEFINITION,
-                format!("SQL functions cannot {usage} type {}", self.type_text(ty)),
-            )
+            pg_error!(INVALID_FUNCTION_DEFINITION, "SQL functions cannot {usage} type {}", self.type_text(ty))
         };
 
         if is_refused(&function.result) && !matches!(function.result, oid::RECORD | oid::VOID) {

@@ -2,9 +2,10 @@
 //! of any session, so it may use only the row's columns and what is built in and immutable.
 
 use pg::{
-    Error, Result, SqlState,
+    Error, Result,
     ast::Node,
     oids::is_user_defined,
+    pg_error,
     tree::{self, Expr, ExprKind, FuncForm, Volatility},
 };
 
@@ -24,7 +25,7 @@ impl Analyzer<'_> {
 }
 
 fn invalid_filter_error(detail: &str, position: Option<usize>) -> Error {
-    let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "invalid publication WHERE expression");
+    let error = pg_error!(FEATURE_NOT_SUPPORTED, "invalid publication WHERE expression");
     error.with_detail(detail.to_owned()).with_position(position)
 }
 

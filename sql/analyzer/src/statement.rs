@@ -6,6 +6,7 @@ use pg::{
     Error, ParsedStatement, Result, SessionSnapshot, SqlState, Statement,
     ast::Node,
     catalog::Catalog,
+    pg_error,
     tree::{self, Expr, ExprKind, Query},
 };
 
@@ -52,8 +53,7 @@ pub fn analyze(
 impl Analysis {
     /// Returns the only statement. Fails with 0A000 if rules have made none or several.
     pub fn into_single(self) -> Result<Statement> {
-        let refusal =
-            || Error::new(SqlState::FEATURE_NOT_SUPPORTED, "rules must rewrite this statement to exactly one");
+        let refusal = || pg_error!(FEATURE_NOT_SUPPORTED, "rules must rewrite this statement to exactly one");
         <[Statement; 1]>::try_from(self.statements).map(|[only]| only).map_err(|_| refusal())
     }
 }
@@ -72,9 +72,9 @@ impl Analyzer<'_> {
                 self.assign_collations(&mut call)?;
                 self.call_query(call)
             }
-            _ => self.modify(node)?.ok_or_else(|| {
-                Error::new(SqlState::FEATURE_NOT_SUPPORTED, "a utility statement is not allowed in this place")
-            }),
+            _ => self
+                .modify(node)?
+                .ok_or_else(|| pg_error!(FEATURE_NOT_SUPPORTED, "a utility statement is not allowed in this place")),
         }
     }
 

@@ -15,7 +15,7 @@ use crate::{
     configuration::ConfigurationChange,
     database::DatabaseChange,
     dependency::references::References,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     role::{
         READ_PAST,
         protection::{Protection, ProtectionChange, ProtectionKey},
@@ -25,7 +25,7 @@ use crate::{
 
 /// Builds the error for a relation name that is already taken (42P07).
 pub fn duplicate_relation(name: &str) -> SqlError {
-    SqlError::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists"))
+    sql_error!(DUPLICATE_TABLE, "relation \"{name}\" already exists")
 }
 
 /// The changes that a DDL transaction makes to the catalog. Table rows are not included.
@@ -266,10 +266,7 @@ impl CatalogChanges {
     fn check_databases(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
         let id = newest.database_id();
         if id != crate::database::NONE && newest.database_by_id(id).is_none() {
-            return Err(SqlError::new(
-                SqlState::INVALID_CATALOG_NAME,
-                format!("database with OID {id} does not exist"),
-            ));
+            sql_bail!(INVALID_CATALOG_NAME, "database with OID {id} does not exist");
         }
 
         for (id, change) in &self.databases {

@@ -16,7 +16,7 @@ use pg::{
 use crate::{
     Address, CatalogSnapshot, Object, ObjectDescriptor, Sequence, Table, TableDescriptor,
     access::{Class, Securable},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
     name::quoted,
     oids,
     role::protection::Policy,
@@ -138,8 +138,7 @@ impl CatalogSnapshot {
             Class::Subscription => ObjectKind::Subscription,
             _ => ObjectKind::EventTrigger,
         };
-        let missing =
-            || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("{} \"{name}\" does not exist", class.noun()));
+        let missing = || sql_error!(UNDEFINED_OBJECT, "{} \"{name}\" does not exist", class.noun());
         self.named(kind, "", name).ok_or_else(missing)
     }
 

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlError, SqlResult, sql_error};
 
 pub(crate) const VERSION: u8 = 1;
 
@@ -16,7 +16,7 @@ pub fn versioned(record: &impl Message) -> Bytes {
 }
 
 pub(super) fn corruption_error(reason: impl Into<String>) -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, format!("a descriptor does not decode: {}", reason.into()))
+    sql_error!(DATA_CORRUPTED, "a descriptor does not decode: {}", reason.into())
 }
 
 /// Decodes a stored catalog record. Fails with XX001 if it is corrupt or has another format version.

@@ -22,7 +22,7 @@ use crate::{
     CatalogSnapshot,
     access::{Class, default_acl, past::LastVersion},
     envelope::{record_of, versioned},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     role::acl::{Acl, Privileges},
     store,
 };
@@ -42,7 +42,7 @@ const LAST_STATES: u32 = 5;
 
 /// Builds the error for a large object that does not exist (42704).
 pub fn missing(oid: u32) -> SqlError {
-    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("large object {oid} does not exist"))
+    sql_error!(UNDEFINED_OBJECT, "large object {oid} does not exist")
 }
 
 impl Metadata {

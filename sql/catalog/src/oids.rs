@@ -5,7 +5,7 @@ use pg::ObjectKind;
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     descriptor::{PRIMARY_INDEX, parts::TablePart},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     name::PUBLIC_SCHEMA,
     types::PgType,
 };
@@ -126,7 +126,7 @@ pub fn namespace(name: &str) -> SqlResult<u32> {
         "information_schema" => Ok(INFORMATION_NAMESPACE),
         "pg_toast" => Ok(TOAST_NAMESPACE),
         crate::cluster::FLAREDB => Ok(pg::oids::FLAREDB),
-        _ => Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"))),
+        _ => Err(sql_error!(INVALID_SCHEMA_NAME, "schema \"{name}\" does not exist")),
     }
 }
 
@@ -163,7 +163,7 @@ pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
     let (schema, name) = match parts.as_slice() {
         [name] => (None, name.as_str()),
         [schema, name] | [_, schema, name] => (Some(schema.as_str()), name.as_str()),
-        _ => return Err(SqlError::new(SqlState::INVALID_NAME, "invalid name syntax")),
+        _ => sql_bail!(INVALID_NAME, "invalid name syntax"),
     };
 
     if snapshot.schema_of_relation(schema, name).is_none_or(|schema| schema == "pg_catalog")

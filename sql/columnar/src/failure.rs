@@ -4,7 +4,7 @@
 use std::error::Error;
 
 use arrow::error::ArrowError;
-use catalog::error::{SqlError, SqlState};
+use catalog::error::{SqlError, SqlState, sql_error};
 use datafusion::common::DataFusionError;
 
 /// Wraps a `SqlError` so that it can be raised inside DataFusion.
@@ -27,7 +27,7 @@ fn to_sql_error(cause: &(dyn Error + 'static)) -> Option<SqlError> {
 
     match (cause.downcast_ref(), cause.downcast_ref()) {
         (Some(DataFusionError::ResourcesExhausted(detail)), _) => {
-            Some(SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory").with_detail(detail.clone()))
+            Some(sql_error!(OUT_OF_MEMORY, "out of memory").with_detail(detail.clone()))
         }
         (Some(DataFusionError::NotImplemented(feature)), _) => Some(SqlError::unsupported(feature.clone())),
         (_, Some(ArrowError::DivideByZero)) => Some(SqlError::division_by_zero()),

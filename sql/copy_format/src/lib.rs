@@ -30,7 +30,7 @@ pub use out::{CopyMessages, RowWriter, check_output_length, check_room_to_send};
 
 use catalog::{
     TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
 };
 
 use self::options::Columns;
@@ -50,13 +50,11 @@ pub fn columns_of(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<us
         let column = table.visible().find(|(_, column)| column.name == *name);
         let (at, column) = column.ok_or_else(|| SqlError::undefined_column(name, &table.name))?;
         if column.generated.is_some() {
-            let message = format!("column \"{name}\" is a generated column");
-            return Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, message)
+            return Err(sql_error!(INVALID_COLUMN_REFERENCE, "column \"{name}\" is a generated column")
                 .with_detail("Generated columns cannot be used in COPY."));
         }
         if positions.contains(&at) {
-            let message = format!("column \"{name}\" specified more than once");
-            return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+            sql_bail!(DUPLICATE_COLUMN, "column \"{name}\" specified more than once");
         }
 
         positions.push(at);
@@ -76,11 +74,10 @@ fn forced_columns(
     if let Some(name) = names.iter().find(|name| !copied.contains(&name.as_str())) {
         return Err(match table {
             Some(table) if table.visible().any(|(_, column)| column.name == *name) => {
-                let message = format!("{option} column \"{name}\" not referenced by COPY");
-                SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, message)
+                sql_error!(INVALID_COLUMN_REFERENCE, "{option} column \"{name}\" not referenced by COPY")
             }
             Some(table) => SqlError::undefined_column(name, &table.name),
-            None => SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")),
+            None => sql_error!(UNDEFINED_COLUMN, "column \"{name}\" does not exist"),
         });
     }
 
@@ -96,8 +93,7 @@ fn bad_format(message: impl Into<String>) -> SqlError {
 /// memory to parse it.
 fn check_length(len: usize) -> SqlResult<()> {
     if len > MAX_LINE_BYTES {
-        let message = format!("a line of COPY data has more than {MAX_LINE_BYTES} bytes");
-        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        sql_bail!(PROGRAM_LIMIT_EXCEEDED, "a line of COPY data has more than {MAX_LINE_BYTES} bytes");
     }
     // The line's buffer is copied when it grows, and its fields are copied when they are parsed.
     memory::check_room(len + len / 2)

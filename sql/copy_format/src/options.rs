@@ -1,6 +1,6 @@
 //! Validates the options of COPY statements, by the rules of PostgreSQL 18. Pure logic, without I/O.
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_bail, sql_error};
 use pg::{
     Encoding,
     copy::{CopyOptionValue, RawCopyOption},
@@ -263,7 +263,7 @@ impl RawCopyOptions {
         }
         let header = self.header.unwrap_or(Header::No);
         if binary && header != Header::No {
-            return Err(unsupported_option("cannot specify HEADER in BINARY mode"));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "cannot specify HEADER in BINARY mode");
         }
         let (quote, escape) = resolve_quote_and_escape(self.quote, self.escape, csv, delimiter)?;
         let none = || Columns::Named(Vec::new());
@@ -300,7 +300,7 @@ impl Layout {
             ("DEFAULT", self.default.is_some(), true, unsupported),
         ] {
             if is_given && name.starts_with("FORCE") && self.kind != Kind::Csv {
-                return Err(unsupported_option(format!("COPY {name} requires CSV mode")));
+                sql_bail!(FEATURE_NOT_SUPPORTED, "COPY {name} requires CSV mode");
             }
             if is_given && is_for_input != from {
                 let direction = if from { "FROM" } else { "TO" };
@@ -333,7 +333,7 @@ impl Layout {
             ));
         }
         if self.default.as_ref() == Some(&self.null) {
-            return Err(unsupported_option("NULL specification and DEFAULT specification cannot be the same"));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "NULL specification and DEFAULT specification cannot be the same");
         }
         Ok(())
     }
@@ -347,7 +347,7 @@ fn resolve_quote_and_escape(
 ) -> SqlResult<(u8, u8)> {
     for (option_value, name) in [(&quote, "quote"), (&escape, "escape")] {
         if !csv && option_value.is_some() {
-            return Err(unsupported_option(format!("COPY {} requires CSV mode", name.to_uppercase())));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "COPY {} requires CSV mode", name.to_uppercase());
         }
     }
     let quote = one_byte(quote.as_deref().unwrap_or("\""), "quote")?;
@@ -361,7 +361,7 @@ fn resolve_quote_and_escape(
 fn one_byte(option_value: &str, name: &str) -> SqlResult<u8> {
     match option_value.as_bytes() {
         [one] => Ok(*one),
-        _ => Err(unsupported_option(format!("COPY {name} must be a single one-byte character"))),
+        _ => Err(sql_error!(FEATURE_NOT_SUPPORTED, "COPY {name} must be a single one-byte character")),
     }
 }
 
@@ -370,10 +370,6 @@ fn set_once<T>(place: &mut Option<T>, value: T) -> SqlResult<()> {
         None => Ok(()),
         Some(_) => Err(SqlError::syntax("conflicting or redundant options")),
     }
-}
-
-fn unsupported_option(message: impl Into<String>) -> SqlError {
-    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
 }
 
 fn invalid_parameter(message: impl Into<String>) -> SqlError {
@@ -415,7 +411,7 @@ fn header_option(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
                 Err(SqlError::syntax("header requires a Boolean value or \"match\""))
             }
             _ if from => Ok(Header::Match),
-            word => Err(unsupported_option(format!("cannot use \"{word}\" with HEADER in COPY TO"))),
+            word => Err(sql_error!(FEATURE_NOT_SUPPORTED, "cannot use \"{word}\" with HEADER in COPY TO")),
         },
     }
 }

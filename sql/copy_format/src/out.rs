@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_bail},
     types::{ColumnType, Datum, Format, FormatSettings, binary, text},
 };
 
@@ -27,8 +27,7 @@ pub fn check_room_to_send(datum: &Datum, format: Format) -> SqlResult<()> {
 #[inline]
 pub fn check_output_length(row_bytes: usize) -> SqlResult<()> {
     if row_bytes > MAX_LINE_BYTES {
-        let message = format!("a row of the result has more than {MAX_LINE_BYTES} bytes");
-        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        sql_bail!(PROGRAM_LIMIT_EXCEEDED, "a row of the result has more than {MAX_LINE_BYTES} bytes");
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::{
 
 use catalog::{
     configuration::cron::CronSettings,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
 };
 use futures::FutureExt;
 use gateway::{backend::SQL_LOG, config::Startup};
@@ -98,7 +98,7 @@ fn connect(tables: &CronTables, settings: &CronSettings, claim: &Claim) -> SqlRe
 async fn execute(session: &mut LocalSession, command: &str) -> SqlResult<String> {
     // A copy may have taken the database's name since the firing was planned.
     if session.backend().database.are_jobs_paused() {
-        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the jobs of the database are paused"));
+        sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "the jobs of the database are paused");
     }
 
     // A job may delete rows by their age, so a jump of the clocks must not reach it before it is confirmed.
@@ -123,7 +123,7 @@ async fn execute(session: &mut LocalSession, command: &str) -> SqlResult<String>
     }
 
     if session.status() != TransactionStatus::Idle {
-        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, "the job did not commit its transaction"));
+        sql_bail!(ACTIVE_SQL_TRANSACTION, "the job did not commit its transaction");
     }
     Ok(message)
 }

@@ -10,7 +10,7 @@ use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor, TableDescriptor,
     access::{Class, Securable},
     descriptor::parts::TablePart,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     oids,
 };
 use pg::{
@@ -45,8 +45,7 @@ pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<O
 
     if let Some(class) = class.filter(|class| *class != holder.class) {
         let article = if class == Class::Index { "an" } else { "a" };
-        let message = format!("\"{}\" is not {article} {}", holder.name, class.noun());
-        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+        sql_bail!(WRONG_OBJECT_TYPE, "\"{}\" is not {article} {}", holder.name, class.noun());
     }
 
     if holder.is_builtin() {

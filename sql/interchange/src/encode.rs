@@ -29,7 +29,7 @@ use arrow::{
 };
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     types::{
         ColumnType, Datum, FormatSettings, PgType,
         arrow::{data_type, datum_at},
@@ -93,7 +93,7 @@ fn list_element(array: u32) -> Option<u32> {
 }
 
 fn refusal(value: &str) -> SqlError {
-    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("Arrow and Parquet cannot hold {value}"))
+    sql_error!(FEATURE_NOT_SUPPORTED, "Arrow and Parquet cannot hold {value}")
         .with_hint("Cast the column to text, as in SELECT x::text. That text loads into the original type again.")
 }
 

@@ -9,7 +9,7 @@
 //! | the log of a table format | refused, because only the log tells which files are current |
 //! | anything else | refused |
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_error};
 use percent_encoding::percent_decode_str;
 
 use crate::location::MANIFEST;
@@ -93,8 +93,7 @@ pub(crate) fn check_no_log(url: &str, path: &str) -> SqlResult<()> {
                 "a folder with Databricks' commit log"
             }
             "_temporary" => {
-                let message = format!("the folder \"{url}\" is incomplete");
-                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                return Err(sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "the folder \"{url}\" is incomplete")
                     .with_detail("It has \"_temporary\", so the job that writes it is still running, or has failed."));
             }
             _ => continue,

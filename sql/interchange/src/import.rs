@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use catalog::error::{Severity, SqlError, SqlResult, SqlState};
+use catalog::error::{Severity, SqlError, SqlResult, SqlState, sql_error};
 use futures::{StreamExt, TryStreamExt};
 use object_store::{ObjectMeta, ObjectStoreExt, path::Path};
 use table::spill::SpillSpace;
@@ -105,8 +105,7 @@ fn relative_path<'a>(location: &Location, file: &'a ObjectMeta) -> &'a str {
 async fn list_folder(location: &Location) -> SqlResult<(Vec<ObjectMeta>, Vec<String>)> {
     let files = location.list().await?;
     if files.iter().any(|file| file.location.filename().is_some_and(|name| name.starts_with(INCOMPLETE))) {
-        let message = format!("the export at \"{}\" is incomplete", location.url);
-        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        return Err(sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "the export at \"{}\" is incomplete", location.url)
             .with_detail("Its COPY is still running, or has failed."));
     }
     files.iter().try_for_each(|file| folder::check_no_log(&location.url, relative_path(location, file)))?;
@@ -195,8 +194,7 @@ async fn parts_of_export(
     };
 
     let damage = |detail: String| {
-        SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, format!("the export at \"{}\" is damaged", location.url))
-            .with_detail(detail)
+        sql_error!(BAD_COPY_FILE_FORMAT, "the export at \"{}\" is damaged", location.url).with_detail(detail)
     };
     let Manifest { parts } =
         serde_json::from_slice(&manifest).map_err(|error| damage(format!("{folder}/{MANIFEST}: {error}")))?;

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt::Display, fs, path::PathBuf, sync::Arc};
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_bail, sql_error};
 use futures::TryStreamExt;
 use object_store::{
     ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload,
@@ -67,10 +67,9 @@ fn listing_error(error: object_store::Error) -> SqlError {
     let object_store::Error::InvalidPath { source: object_store::path::Error::BadSegment { path, .. } } = &error else {
         return io_error(error);
     };
-    SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, format!("the file {path:?} has a name that cannot be listed"))
-        .with_hint(
-            "Rename or delete it. macOS keeps a folder's icon in a file whose name ends with a control character.",
-        )
+    sql_error!(BAD_COPY_FILE_FORMAT, "the file {path:?} has a name that cannot be listed").with_hint(
+        "Rename or delete it. macOS keeps a folder's icon in a file whose name ends with a control character.",
+    )
 }
 
 /// A file or folder in a bucket or on this node.
@@ -134,8 +133,7 @@ impl Location {
                     folders.push(path);
                 } else if is_staged || !path.exists() {
                     let fault = if is_staged { "ends with # and a number" } else { "is a link to nothing" };
-                    let message = format!("the file \"{}\" {fault}", path.display());
-                    return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message));
+                    sql_bail!(BAD_COPY_FILE_FORMAT, "the file \"{}\" {fault}", path.display());
                 }
             }
         }
@@ -153,8 +151,7 @@ impl Location {
         for ObjectMeta { location: name, .. } in files {
             let path = file_system.path_to_filesystem(name).map_err(io_error)?;
             if let Some(other) = names.insert(path.canonicalize().map_err(io_error)?, name) {
-                let message = format!("a link makes \"{other}\" and \"{name}\" the same file");
-                return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message)
+                return Err(sql_error!(BAD_COPY_FILE_FORMAT, "a link makes \"{other}\" and \"{name}\" the same file")
                     .with_hint("Its rows would be loaded twice. Remove the link, or begin its name with _."));
             }
         }

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use catalog::error::{SqlError, SqlState};
+use catalog::error::{SqlError, sql_error};
 use kv::resource_group::DEFAULT_WEIGHT;
 use parking_lot::Mutex;
 
@@ -196,7 +196,7 @@ impl GroupMemory {
 
     fn refuse(&self, detail: String) -> SqlError {
         self.refusals.fetch_add(1, Relaxed);
-        SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory")
+        sql_error!(OUT_OF_MEMORY, "out of memory")
             .with_detail(detail)
             .with_hint("Work on fewer rows at a time, or in fewer sessions.")
     }

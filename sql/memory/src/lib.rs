@@ -23,7 +23,7 @@ mod session;
 
 use std::{cell::Cell, sync::OnceLock};
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_error};
 
 pub use account::{Account, MemoryUse};
 pub use charge::{MemoryCharge, are_charges_high, charged_bytes};
@@ -175,7 +175,7 @@ pub fn announce(bytes: usize) {
 
 /// Returns the error for a statement that does not fit into the node's memory (53200).
 pub fn out_of_memory() -> SqlError {
-    SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory")
+    sql_error!(OUT_OF_MEMORY, "out of memory")
         .with_detail("The statement needs more memory than this node has left.")
         .with_hint("Work on fewer rows at a time, or start the node with a higher --memory.")
 }

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_types::{ByteaOutput, DateFormat, IntervalStyle, TimeZone, Value};
 
 use crate::{
@@ -119,9 +119,9 @@ pub trait ValueStream: Send {
 }
 
 fn no_functions_error() -> Error {
-    Error::new(
-        SqlState::FEATURE_NOT_SUPPORTED,
-        "a call of a user-defined function in a constant of a definition is not supported yet",
+    pg_error!(
+        FEATURE_NOT_SUPPORTED,
+        "a call of a user-defined function in a constant of a definition is not supported yet"
     )
 }
 
@@ -496,7 +496,7 @@ impl rupg_func::Session for Runtime<'_> {
         settings::NAME_LISTS.contains(&name).then(|| settings::split_search_path(text))
     }
     fn set_setting(&self, _: &str, _: Option<&str>, _: bool) -> Result<String> {
-        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "set_config in this place is not supported yet"))
+        Err(pg_error!(FEATURE_NOT_SUPPORTED, "set_config in this place is not supported yet"))
     }
     fn interrupted(&self) -> Result<()> {
         self.host.interrupted()

@@ -16,7 +16,7 @@
 //!
 //! The limits count levels rather than bytes, so that every build accepts the definitions that another has stored.
 
-use rupg_common::{Error, SqlState};
+use rupg_common::Error;
 
 /// The stack size, in bytes, of each thread that may parse, plan or run a statement. Only the pages that a thread touches
 /// take memory. Unoptimised code has frames that are several times as large.
@@ -36,5 +36,5 @@ pub const MAX_PARSE_DEPTH: usize = 10_000;
 
 /// Returns the error for nesting beyond a limit (54001).
 pub fn too_deep() -> Error {
-    Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
+    pg_error!(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
 }

@@ -45,8 +45,8 @@ fn update_tsvector(session: &Runtime<'_>, call: &TriggerCall<'_>, mut row: Vec<V
     let columns = &call.table.columns;
     let position = |name: &str, types: &[u32], kind: &str| match columns.iter().position(|column| column.name == name) {
         Some(at) if types.contains(&columns[at].ty) => Ok(at),
-        Some(_) => Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("column \"{name}\" is not of {kind} type"))),
-        None => Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))),
+        Some(_) => Err(pg_error!(DATATYPE_MISMATCH, "column \"{name}\" is not of {kind} type")),
+        None => Err(pg_error!(UNDEFINED_COLUMN, "column \"{name}\" does not exist")),
     };
 
     let language = match call.trigger.function {
@@ -54,8 +54,7 @@ fn update_tsvector(session: &Runtime<'_>, call: &TriggerCall<'_>, mut row: Vec<V
         _ => row[position(configuration, &[oid::REGCONFIG], "regconfig")?].clone(),
     };
     if language.is_null() {
-        let message = format!("configuration column \"{configuration}\" must not be null");
-        return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+        pg_bail!(NULL_VALUE_NOT_ALLOWED, "configuration column \"{configuration}\" must not be null");
     }
 
     let mut document = String::new();

@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use analyzer::{Analyzer, ExpressionScope, Place};
 use pg::{
-    Catalog, Error, Result, Runtime, SessionSnapshot, SqlState, Value,
+    Catalog, Result, Runtime, SessionSnapshot, Value,
     catalog::{Key, PG_TRIGGER, Relation, StoredSql, Trigger as TriggerRow},
     eval::{self, ColumnId, RowEnvironment, Scalar},
+    pg_bail,
     tree::{CastForm, Expr, ExprKind, Var},
 };
 
@@ -283,8 +284,7 @@ impl Trigger {
         let version = row.get(self.table.columns.len()..).unwrap_or_default();
         let mut columns = ["tableoid", "xmin", "ctid"].into_iter().zip(self.system_columns(is_new, version));
         let Some((_, value)) = columns.find(|(candidate, value)| *candidate == name && !value.is_null()) else {
-            let message = format!("{name} of this row of a trigger is not supported yet");
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "{name} of this row of a trigger is not supported yet");
         };
         Ok(value)
     }

@@ -1,7 +1,7 @@
 //! The options of `pgoutput` (PostgreSQL manual, 55.5.1). Pure logic, without I/O.
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     oids,
 };
 
@@ -94,7 +94,7 @@ fn protocol_version(text: &str) -> SqlResult<u32> {
 
 fn parse_publication_names(list: &str) -> SqlResult<Vec<String>> {
     if !oids::is_list(list) {
-        return Err(SqlError::new(SqlState::INVALID_NAME, "invalid publication_names syntax"));
+        sql_bail!(INVALID_NAME, "invalid publication_names syntax");
     }
     Ok(if list.trim().is_empty() { Vec::new() } else { oids::split_list(list) })
 }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Object, Table, TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     name::PG_CATALOG,
     object::properties::{Publication, PublishedTable},
     oids,
@@ -37,7 +37,7 @@ pub(crate) fn publications_named<'a>(
     names: &[String],
 ) -> SqlResult<Vec<(&'a Object, &'a Publication)>> {
     let find = |name: &String| {
-        let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("publication \"{name}\" does not exist"));
+        let missing = || sql_error!(UNDEFINED_OBJECT, "publication \"{name}\" does not exist");
         catalog.publications().find(|(object, _)| object.name == *name).ok_or_else(missing)
     };
     names.iter().map(find).collect()

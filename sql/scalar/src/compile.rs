@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use catalog::{
     CatalogSnapshot, Sequence, TableDescriptor,
-    error::{SqlError, SqlState},
+    error::{SqlError, SqlState, sql_error},
     oids,
     types::{ColumnType, Datum, Decimal, FormatSettings, NO_TYPE_MOD, PgType, Text, opaque},
 };
@@ -515,7 +515,7 @@ fn param_index(name: &str) -> Result<usize, CompileError> {
     let number = name.strip_prefix('$').ok_or(CompileError::Unknown)?;
     match number.parse::<usize>() {
         Ok(at) if (1..=MAX_PARAMS).contains(&at) => Ok(at - 1),
-        Ok(_) => Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter {name}")).into()),
+        Ok(_) => Err(sql_error!(UNDEFINED_PARAMETER, "there is no parameter {name}").into()),
         Err(_) => Err(CompileError::Unknown),
     }
 }

@@ -1,7 +1,7 @@
 //! Converts sqlparser's type names to PostgreSQL types.
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     types::{ColumnType, NO_TYPE_MOD, PgType, TYPES},
 };
 use sqlparser::ast::{
@@ -104,5 +104,5 @@ fn resolve_custom_type(name: &ObjectName, arguments: &[TypeModifier]) -> SqlResu
 }
 
 fn undefined_type_error(name: &str) -> SqlError {
-    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist"))
+    sql_error!(UNDEFINED_OBJECT, "type \"{name}\" does not exist")
 }

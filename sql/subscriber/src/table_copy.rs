@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     role::acl,
     subscription::origin_name,
 };
@@ -71,7 +71,7 @@ fn insert_of(line: &Bytes, layout: &Layout, relation: &Arc<RemoteRelation>) -> S
     let mut fields = Vec::new();
     copy_format::split_fields(&line, layout, relation.columns.len(), &mut fields)?;
     if fields.len() != relation.columns.len() {
-        return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "a row of the publisher lacks a column"));
+        sql_bail!(PROTOCOL_VIOLATION, "a row of the publisher lacks a column");
     }
 
     let new = fields.into_iter().map(|field| field.map_or_else(ColumnData::null, ColumnData::text_bytes)).collect();

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 use analyzer::ddl::{SubscriptionAction, SubscriptionStatement};
 use catalog::{
     Object, SessionRef,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     object::properties::Subscription,
     subscription::origin_name,
 };
@@ -233,7 +233,7 @@ impl Worker {
         };
 
         loop {
-            let ended = || SqlError::new(SqlState::CONNECTION_FAILURE, "data stream from publisher has ended");
+            let ended = || sql_error!(CONNECTION_FAILURE, "data stream from publisher has ended");
             messages.ok_or_else(ended)?.into_iter().try_for_each(|message| stream.push(message))?;
             let more = if stream.is_full() { None } else { publisher.connection.receive().now_or_never() };
             let Some(more) = more else { return Ok(true) };

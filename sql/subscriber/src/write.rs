@@ -13,7 +13,7 @@ use std::{
 };
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     types::text,
 };
 use pg::{Operation, Runtime, Value, oid};
@@ -58,7 +58,7 @@ fn old_tuple(change: &RowChange) -> &[ColumnData] {
 
 /// Returns the error for a value that the publisher has left out although it is needed.
 fn value_not_sent_error(description: &str) -> SqlError {
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("publisher did not send {description}"))
+    sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "publisher did not send {description}")
         .with_hint("Set REPLICA IDENTITY FULL on the published table and its partitions, and copy the row by hand.")
 }
 
@@ -256,7 +256,7 @@ fn parse(mapping: &RelationMapping, tuple: &[ColumnData], index: usize, runtime:
         return Ok(Value::Null);
     }
     if !data.is_text() {
-        return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "the publisher has sent a value that is not text"));
+        sql_bail!(PROTOCOL_VIOLATION, "the publisher has sent a value that is not text");
     }
 
     let column = &mapping.columns[index];

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     types::{Datum, FormatSettings, PgType, Text, text},
 };
 use pg::{
@@ -100,7 +100,7 @@ fn parse_time(sql: &str, tokens: &[Token<'_>]) -> SqlResult<(AsOfTime, usize)> {
 }
 
 fn invalid_time(text: &str) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("AS OF SYSTEM TIME: \"{text}\" is no time of the past"))
+    sql_error!(INVALID_PARAMETER_VALUE, "AS OF SYSTEM TIME: \"{text}\" is no time of the past")
         .with_hint("Say how long ago ('-10s'), when ('2026-01-31 12:00:00+00'), or a timestamp of the cluster.")
 }
 
@@ -160,8 +160,7 @@ impl AsOfTime {
         };
 
         if timestamp > now {
-            let message = format!("AS OF SYSTEM TIME: \"{text}\" lies in the future");
-            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            sql_bail!(INVALID_PARAMETER_VALUE, "AS OF SYSTEM TIME: \"{text}\" lies in the future");
         }
         Ok(timestamp)
     }
@@ -175,7 +174,7 @@ impl AsOfTime {
 }
 
 fn ambiguous_time(text: &str, error: &AmbiguousTime) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("AS OF SYSTEM TIME: \"{text}\" is ambiguous: {error}"))
+    sql_error!(INVALID_PARAMETER_VALUE, "AS OF SYSTEM TIME: \"{text}\" is ambiguous: {error}")
         .with_hint("Say one of these timestamps, or how long ago ('-10s').")
 }
 
@@ -239,6 +238,8 @@ fn interval_micros(text: &str) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
+    use catalog::error::SqlState;
+
     use crate::{Command, parse_one};
 
     use super::*;

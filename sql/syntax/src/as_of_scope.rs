@@ -16,7 +16,7 @@
 
 use std::sync::Arc;
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_error};
 use pg::{
     ParsedStatement, TableName, Token,
     ast::{JoinType, Node, ObjectType, SelectStmt, WithClause},
@@ -66,8 +66,7 @@ fn query_node(query: SelectStmt) -> Node {
 }
 
 fn ambiguous_place(place: &str, hint: &str) -> SqlError {
-    let message = format!("AS OF SYSTEM TIME {place} does not say which tables it is for");
-    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint)
+    sql_error!(FEATURE_NOT_SUPPORTED, "AS OF SYSTEM TIME {place} does not say which tables it is for").with_hint(hint)
 }
 
 /// Checks the clauses at a statement's tables. Fails with 42601 for a wrong time, and with 0A000 for an ambiguous place.

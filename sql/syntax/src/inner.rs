@@ -1,7 +1,7 @@
 //! Parses EXPLAIN, PREPARE and EXECUTE, which are about another statement. Pure logic, without I/O.
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     types::PgType,
 };
 use pg::{
@@ -104,8 +104,7 @@ fn explain_options(raw_options: &[RawCopyOption]) -> SqlResult<(Options, bool)> 
 
     let is_generic = is_on("generic_plan", false)?;
     if is_generic && analyze {
-        let message = "EXPLAIN options ANALYZE and GENERIC_PLAN cannot be used together";
-        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        sql_bail!(INVALID_PARAMETER_VALUE, "EXPLAIN options ANALYZE and GENERIC_PLAN cannot be used together");
     }
     Ok((options, is_generic))
 }
@@ -117,8 +116,7 @@ fn format_option(option: &RawCopyOption) -> SqlResult<Format> {
         "yaml" => Ok(Format::Yaml),
         "xml" => Ok(Format::Xml),
         other => {
-            let message = format!("unrecognized value for EXPLAIN option \"format\": \"{other}\"");
-            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+            Err(sql_error!(INVALID_PARAMETER_VALUE, "unrecognized value for EXPLAIN option \"format\": \"{other}\""))
         }
     }
 }
@@ -129,8 +127,7 @@ fn serialize_option(option: &RawCopyOption) -> SqlResult<bool> {
         Ok("off" | "none") => Ok(false),
         Ok("text" | "binary") | Err(_) => Ok(true),
         Ok(other) => {
-            let message = format!("unrecognized value for EXPLAIN option \"serialize\": \"{other}\"");
-            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+            Err(sql_error!(INVALID_PARAMETER_VALUE, "unrecognized value for EXPLAIN option \"serialize\": \"{other}\""))
         }
     }
 }
@@ -140,8 +137,7 @@ fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
     let is_on = || if option.name == "serialize" { serialize_option(option) } else { Ok(option.boolean()?) };
     match option.name.as_str() {
         "wal" | "timing" | "serialize" if is_on()? && !analyze => {
-            let message = format!("EXPLAIN option {} requires ANALYZE", option.name.to_uppercase());
-            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+            Err(sql_error!(INVALID_PARAMETER_VALUE, "EXPLAIN option {} requires ANALYZE", option.name.to_uppercase()))
         }
         "analyze" | "wal" | "timing" | "verbose" | "costs" | "settings" | "buffers" | "summary" | "generic_plan"
         | "memory" | "serialize" | "plan_advice" => is_on().map(drop),

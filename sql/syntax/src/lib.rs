@@ -30,7 +30,7 @@ mod tokens;
 
 use std::sync::Arc;
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlResult, sql_error};
 use sqlparser::ast;
 
 pub use self::as_of::{AsOfTime, NEARBY, PastTime};
@@ -45,7 +45,7 @@ pub fn check_no_parameters(sql: &str) -> SqlResult<()> {
     match pg::first_parameter(sql) {
         None => Ok(()),
         Some((number, at)) => {
-            let error = SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${number}"));
+            let error = sql_error!(UNDEFINED_PARAMETER, "there is no parameter ${number}");
             Err(error.with_position(sql[..at].chars().count() as u32 + 1))
         }
     }

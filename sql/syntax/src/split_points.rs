@@ -12,7 +12,7 @@
 //! parentheses, and the two parts are parsed separately.
 
 use analyzer::ddl::{CreateTable, Ddl, Utility};
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_bail};
 use pg::token;
 use sqlparser::{
     ast::{Expr, ObjectName, Value},
@@ -88,8 +88,7 @@ pub fn parse(sql: &str, database: &str) -> SqlResult<Option<SplitStatement>> {
     let tokens = tokenize(sql);
     let Some(at) = find_split_clause(&tokens) else { return Ok(None) };
     if tokens.len() - at > MAX_CLAUSE_TOKENS {
-        let message = format!("a SPLIT clause may have at most {MAX_CLAUSE_TOKENS} tokens");
-        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        sql_bail!(PROGRAM_LIMIT_EXCEEDED, "a SPLIT clause may have at most {MAX_CLAUSE_TOKENS} tokens");
     }
 
     let head = &sql[..tokens[at].start];
@@ -227,6 +226,8 @@ fn error_position(place: &str, sql: &str) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
+    use catalog::error::SqlState;
+
     use super::*;
 
     fn one(sql: &str) -> SplitStatement {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, Sequence, TableDescriptor,
     dependency::partition_members,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     indexes,
     name::{PG_CATALOG, quoted},
     oids,
@@ -277,7 +277,7 @@ impl FunctionCatalog {
             _ => return Ok(Datum::Null),
         };
         let name = classes.place("relname").and_then(|at| values[at].as_str()).unwrap_or_default();
-        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot open relation \"{name}\""))
+        Err(sql_error!(WRONG_OBJECT_TYPE, "cannot open relation \"{name}\"")
             .with_detail(format!("This operation is not supported for {kind}.")))
     }
 
@@ -384,9 +384,8 @@ impl FunctionCatalog {
     fn serial_sequence(&self, table: &Datum, column: &Datum) -> SqlResult<Datum> {
         let (Datum::Text(table), Datum::Text(column)) = (table, column) else { return Ok(Datum::Null) };
         let descriptor = self.0.by_id(oids::relation(&self.0, table.as_str())?);
-        let descriptor = descriptor.ok_or_else(|| {
-            SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.as_str()))
-        })?;
+        let descriptor =
+            descriptor.ok_or_else(|| sql_error!(WRONG_OBJECT_TYPE, "\"{}\" is not a table", table.as_str()))?;
 
         if catalog::access::SYSTEM_COLUMNS.contains(&column.as_str()) {
             return Ok(Datum::Null);

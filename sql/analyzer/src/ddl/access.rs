@@ -9,7 +9,7 @@ use pg::{
     },
     parse,
     parsed::not_yet,
-    token,
+    pg_bail, token,
 };
 
 use crate::ddl::{
@@ -366,8 +366,7 @@ fn schema_elements(text: &str) -> Result<Vec<String>> {
     for element in starts.windows(2).map(|pair| &text[pair[0]..pair[1]]) {
         let rank = match parse(element)?.pop().map(|parsed| parsed.node().clone()) {
             Some(Node::ViewStmt(create)) if create.view.as_ref().is_some_and(|name| name.relpersistence == b't') => {
-                let message = "cannot create temporary relation in non-temporary schema";
-                return Err(pg::Error::new(pg::SqlState::INVALID_TABLE_DEFINITION, message));
+                pg_bail!(INVALID_TABLE_DEFINITION, "cannot create temporary relation in non-temporary schema");
             }
             Some(Node::CreateSeqStmt(_)) => 0,
             Some(Node::CreateStmt(_)) => 1,

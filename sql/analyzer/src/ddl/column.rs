@@ -1,10 +1,10 @@
 //! Column definitions of CREATE TABLE and ADD COLUMN.
 
 use pg::{
-    Error, Result, SqlState, ast as nodes,
+    Result, SqlState, ast as nodes,
     ast::{ColumnDef, ConstrType, Node},
     parsed::not_yet,
-    token,
+    pg_bail, token,
 };
 
 use super::{
@@ -116,8 +116,7 @@ impl ColumnDefinition {
                 {
                     let kind = if clause.contype == ConstrType::CONSTR_IDENTITY { "identity" } else { "generated" };
                     let tables = if is_typed { "typed tables" } else { "partitions" };
-                    let message = format!("{kind} columns are not supported on {tables}");
-                    return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                    pg_bail!(FEATURE_NOT_SUPPORTED, "{kind} columns are not supported on {tables}");
                 }
                 ConstrType::CONSTR_IDENTITY => {
                     (Some(ColumnValue::Identity(IdentityClause::read(clause, source)?)), Some(true))
@@ -155,8 +154,7 @@ impl ColumnDefinition {
             return Err(not_yet("OPTIONS in a column definition"));
         }
         if node.typeName.as_ref().is_some_and(|type_name| type_name.setof) {
-            let message = format!("column \"{name}\" cannot be declared SETOF");
-            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+            pg_bail!(INVALID_TABLE_DEFINITION, "column \"{name}\" cannot be declared SETOF");
         }
 
         let mut column = ColumnDefinition {
@@ -196,8 +194,7 @@ fn not_null_clause(column: &ColumnDefinition, clauses: &[nodes::Constraint]) -> 
         && (is_implied || clauses.iter().any(is_inheritable))
     {
         let name = &column.name;
-        let message = format!("conflicting NO INHERIT declarations for not-null constraints on column \"{name}\"");
-        return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        pg_bail!(SYNTAX_ERROR, "conflicting NO INHERIT declarations for not-null constraints on column \"{name}\"");
     }
 
     let mut merged = is_implied.then(NotNullClause::default);

@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use pg::{
-    Error, Result, SqlState,
+    Result,
     ast::{ConstrType, Constraint, IndexElem, IndexStmt, List, Node, SortByDir, SortByNulls},
-    parse, quoted, token,
+    parse, pg_bail, pg_error, quoted, token,
 };
 
 use super::{
@@ -157,14 +157,10 @@ impl CreateIndex {
             (Some(TemporalKey::Unique), "unique")
         };
         if columns.len() < 2 {
-            return Err(Error::new(
-                SqlState::SYNTAX_ERROR,
-                "constraint using WITHOUT OVERLAPS needs at least two columns",
-            ));
+            pg_bail!(SYNTAX_ERROR, "constraint using WITHOUT OVERLAPS needs at least two columns");
         }
         if let Some(at) = (1..columns.len()).find(|at| columns[..*at].contains(&columns[*at])) {
-            let message = format!("column \"{}\" appears twice in {kind} constraint", columns[at]);
-            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+            pg_bail!(DUPLICATE_COLUMN, "column \"{}\" appears twice in {kind} constraint", columns[at]);
         }
 
         let index_key = |name: &String| IndexKey {
@@ -316,11 +312,9 @@ fn include_column_name(node: &IndexElem) -> Result<String> {
         (node.nulls_ordering != SortByNulls::SORTBY_NULLS_DEFAULT, "NULLS FIRST/LAST options"),
     ];
     match (to_owned_name(&node.name), clauses.into_iter().find(|(is_there, _)| *is_there)) {
-        (None, _) => {
-            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "expressions are not supported in included columns"))
-        }
+        (None, _) => Err(pg_error!(FEATURE_NOT_SUPPORTED, "expressions are not supported in included columns")),
         (_, Some((_, clause))) => {
-            Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, format!("including column does not support {clause}")))
+            Err(pg_error!(INVALID_OBJECT_DEFINITION, "including column does not support {clause}"))
         }
         (Some(name), None) => Ok(name),
     }

@@ -1,9 +1,9 @@
 //! CREATE TABLE AS, SELECT INTO and CREATE MATERIALIZED VIEW.
 
 use pg::{
-    Error, ParsedStatement, Result, SqlState,
+    ParsedStatement, Result,
     ast::{CreateTableAsStmt, InsertStmt, IntoClause, Node, ObjectType, RangeVar},
-    parse, token,
+    parse, pg_bail, token,
 };
 
 use super::{
@@ -42,7 +42,7 @@ impl CreateTableAs {
     pub fn insert_statement(&self, table: &RelationName) -> Result<ParsedStatement> {
         let parsed = require_node(parse(&self.query)?.pop())?;
         let Node::SelectStmt(mut select) = parsed.node().clone() else {
-            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "prepared statement is not a SELECT"));
+            pg_bail!(WRONG_OBJECT_TYPE, "prepared statement is not a SELECT");
         };
 
         let schemaname = table.schema.as_deref().map(Into::into);
@@ -71,7 +71,7 @@ impl CreateTableAs {
         let mut create = Self::new(into, query.to_owned(), source.characters_before(start), source)?;
         create.table.if_not_exists = node.if_not_exists;
         if node.objtype == ObjectType::OBJECT_MATVIEW && create.table.unlogged {
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "materialized views cannot be unlogged"));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "materialized views cannot be unlogged");
         }
         Ok(create)
     }

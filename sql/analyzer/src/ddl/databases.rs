@@ -6,6 +6,7 @@ use pg::{
     collation::{CollationDefinition, DatabaseLocale, LocaleProvider},
     copy::{CopyOptionValue, read_option},
     parsed::not_yet,
+    pg_bail, pg_error,
 };
 
 /// A statement about a database.
@@ -144,8 +145,7 @@ impl DatabaseStatement {
                 "connection_limit" | "strategy" | "oid" | "collation_version" | "tablespace" | "allow_connections"
                 | "is_template" | "rewind" => {}
                 other => {
-                    let message = format!("option \"{other}\" not recognized");
-                    return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(def_elem.at));
+                    return Err(pg_error!(SYNTAX_ERROR, "option \"{other}\" not recognized").with_position(def_elem.at));
                 }
             }
         }
@@ -194,10 +194,7 @@ impl LocaleOptions {
                 let locale = locale.as_ref().or(self.default_locale.as_ref());
                 of_provider = locale.map(|locale| CollationDefinition::new(provider, locale)).or(of_provider);
                 if of_provider.is_none() {
-                    return Err(Error::new(
-                        SqlState::INVALID_PARAMETER_VALUE,
-                        format!("LOCALE or {option} must be specified"),
-                    ));
+                    pg_bail!(INVALID_PARAMETER_VALUE, "LOCALE or {option} must be specified");
                 }
             } else if locale.is_some() {
                 return Err(invalid(&format!(
@@ -230,10 +227,8 @@ fn connection_limit(options: &[Option<Node>]) -> Result<Option<i32>> {
     match def_elem.arg {
         None => Ok(Some(-1)),
         Some(Node::Integer(limit @ -1..)) => Ok(Some(limit)),
-        Some(Node::Integer(limit)) => {
-            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid connection limit: {limit}")))
-        }
-        Some(_) => Err(Error::new(SqlState::SYNTAX_ERROR, "connection_limit requires an integer value")),
+        Some(Node::Integer(limit)) => Err(pg_error!(INVALID_PARAMETER_VALUE, "invalid connection limit: {limit}")),
+        Some(_) => Err(pg_error!(SYNTAX_ERROR, "connection_limit requires an integer value")),
     }
 }
 
@@ -246,7 +241,7 @@ fn boolean_option(options: &[Option<Node>], name: &str) -> Result<Option<bool>> 
         (None, _) => Ok(None),
         (Some(Node::Integer(1)), _) | (_, "true" | "on") => Ok(Some(true)),
         (Some(Node::Integer(0)), _) | (_, "false" | "off") => Ok(Some(false)),
-        _ => Err(Error::new(SqlState::SYNTAX_ERROR, format!("{name} requires a Boolean value"))),
+        _ => Err(pg_error!(SYNTAX_ERROR, "{name} requires a Boolean value")),
     }
 }
 

@@ -4,6 +4,7 @@ use pg::{
     Error, ParsedStatement, Result, SqlState,
     ast::{CreateEventTrigStmt, Node, ObjectType},
     parsed::not_yet,
+    pg_bail,
 };
 
 use super::{
@@ -135,8 +136,7 @@ fn read_create_action(create: &CreateEventTrigStmt) -> Result<EventTriggerAction
         let tag = written.to_ascii_uppercase();
         let is_in = |list: &str| list.split(", ").any(|candidate| candidate == tag);
         if is_in(WITHOUT_EVENTS) || (event == TableRewrite && !is_in(REWRITING_DDL)) {
-            let message = format!("event triggers are not supported for {written}");
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "event triggers are not supported for {written}");
         }
         if !is_in(OTHER_DDL) && !tag::is_known(&tag) {
             return Err(syntax(format!("filter value \"{written}\" not recognized for filter variable \"tag\"")));

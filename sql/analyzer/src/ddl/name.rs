@@ -5,7 +5,7 @@ use std::fmt;
 use pg::{
     Error, Result, SqlState, TableName, ast as nodes,
     ast::{List, Node, RangeVar},
-    quoted,
+    pg_error, quoted,
 };
 
 use super::source::{StatementTokens, error_at, require_node, to_owned_name};
@@ -64,7 +64,7 @@ pub enum TypeName {
 const MAX_NAME_BYTES: usize = 63;
 
 fn cross_database_error(name: &str) -> Error {
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cross-database references are not implemented: {name}"))
+    pg_error!(FEATURE_NOT_SUPPORTED, "cross-database references are not implemented: {name}")
 }
 
 impl StatementTokens<'_> {
@@ -88,10 +88,7 @@ impl StatementTokens<'_> {
             [name] => Ok(RelationName { schema: None, name: name.clone() }),
             all @ [database, _, _] if database != self.database => Err(cross_database_error(&all.join("."))),
             [schema, name] | [_, schema, name] => Ok(RelationName::qualified(schema, name)),
-            all => {
-                let message = format!("improper qualified name (too many dotted names): {}", all.join("."));
-                Err(Error::new(SqlState::SYNTAX_ERROR, message))
-            }
+            all => Err(pg_error!(SYNTAX_ERROR, "improper qualified name (too many dotted names): {}", all.join("."))),
         }
     }
 

@@ -3,8 +3,9 @@
 use std::fmt;
 
 use pg::{
-    Error, ParsedStatement, Result, SqlState,
+    Error, ParsedStatement, Result,
     ast::{DropBehavior, GrantRoleStmt, Node, ObjectType, RoleSpec, RoleSpecType, RoleStmtType},
+    pg_bail, pg_error,
     settings::Assignment,
 };
 
@@ -231,8 +232,7 @@ impl RoleStatement {
                 for role in drop.roles.iter().flatten() {
                     let Node::RoleSpec(role) = role else { continue };
                     let RoleName::Named(name) = role_name(role) else {
-                        let message = "cannot use special role specifier in DROP ROLE";
-                        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                        pg_bail!(INVALID_PARAMETER_VALUE, "cannot use special role specifier in DROP ROLE");
                     };
                     roles.push(name);
                 }
@@ -273,10 +273,7 @@ impl MembershipChange {
             Node::AccessPriv(role) if role.cols.is_empty() => {
                 Ok(RoleName::Named(role.priv_name.as_deref().unwrap_or_default().to_owned()))
             }
-            _ => Err(Error::new(
-                SqlState::INVALID_GRANT_OPERATION,
-                "column names cannot be included in GRANT/REVOKE ROLE",
-            )),
+            _ => Err(pg_error!(INVALID_GRANT_OPERATION, "column names cannot be included in GRANT/REVOKE ROLE")),
         };
 
         let mut options = MembershipOptions::default();
@@ -288,7 +285,7 @@ impl MembershipChange {
                 "inherit" => options.inherit = is_on,
                 "set" => options.set = is_on,
                 name => {
-                    let error = Error::new(SqlState::SYNTAX_ERROR, format!("unrecognized role option \"{name}\""));
+                    let error = pg_error!(SYNTAX_ERROR, "unrecognized role option \"{name}\"");
                     return Err(error.with_position(usize::try_from(option.location).ok()));
                 }
             }
@@ -313,7 +310,7 @@ impl RoleOptions {
             let Node::DefElem(option) = node else { continue };
             let name = option.defname.as_deref().unwrap_or_default();
             if seen.contains(&name) {
-                let error = Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options");
+                let error = pg_error!(SYNTAX_ERROR, "conflicting or redundant options");
                 return Err(error.with_position(usize::try_from(option.location).ok()));
             }
             seen.push(name);
@@ -368,5 +365,5 @@ pub(crate) fn role_name(role: &RoleSpec) -> RoleName {
 }
 
 fn unsupported_error(description: &str) -> Error {
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{description} is not supported yet"))
+    pg_error!(FEATURE_NOT_SUPPORTED, "{description} is not supported yet")
 }

@@ -1,9 +1,10 @@
 //! CREATE SEQUENCE, ALTER SEQUENCE, and the options of identity columns.
 
 use pg::{
-    Error, Result, SqlState,
+    Result, SqlState,
     ast::{AlterSeqStmt, CreateSeqStmt, List, Node},
     parsed::not_yet,
+    pg_error,
 };
 
 use super::{
@@ -140,7 +141,7 @@ fn read_owned_by(parts: &List, source: &StatementTokens<'_>) -> Result<Option<(R
         [table @ .., Some(Node::String(column))] if !table.is_empty() => {
             Ok(Some((source.name(table)?, column.to_string())))
         }
-        _ => Err(Error::new(SqlState::SYNTAX_ERROR, "invalid OWNED BY option")
+        _ => Err(pg_error!(SYNTAX_ERROR, "invalid OWNED BY option")
             .with_hint("Specify OWNED BY table.column or OWNED BY NONE.")),
     }
 }

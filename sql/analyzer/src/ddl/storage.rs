@@ -1,8 +1,9 @@
 //! Clauses about PostgreSQL's storage. FlareDB has one tablespace and one table access method, and compresses all rows.
 
 use pg::{
-    Error, Result, SqlState,
+    Result,
     ast::{List, Node},
+    pg_bail, pg_error,
 };
 
 use crate::ddl::policy::name_parts;
@@ -32,7 +33,7 @@ pub(super) fn read_parameters(list: &List) -> Vec<Parameter> {
 /// Converts the parameter list of RESET. Fails with 42601 if it has values.
 pub(super) fn read_reset_parameters(list: &List) -> Result<Vec<Parameter>> {
     if list.iter().any(|node| matches!(node, Some(Node::DefElem(option)) if option.arg.is_some())) {
-        return Err(Error::new(SqlState::SYNTAX_ERROR, "RESET must not include values for parameters"));
+        pg_bail!(SYNTAX_ERROR, "RESET must not include values for parameters");
     }
     Ok(read_parameters(list).into_iter().map(|(name, _)| (name, None)).collect())
 }
@@ -42,10 +43,9 @@ pub(super) fn check_tablespace(name: Option<&str>) -> Result<()> {
     match name {
         None | Some("pg_default") => Ok(()),
         Some("pg_global") => {
-            let message = "only shared relations can be placed in pg_global tablespace";
-            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
+            Err(pg_error!(INVALID_PARAMETER_VALUE, "only shared relations can be placed in pg_global tablespace"))
         }
-        Some(name) => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("tablespace \"{name}\" does not exist"))),
+        Some(name) => Err(pg_error!(UNDEFINED_OBJECT, "tablespace \"{name}\" does not exist")),
     }
 }
 
@@ -53,7 +53,7 @@ pub(super) fn check_tablespace(name: Option<&str>) -> Result<()> {
 pub(super) fn check_access_method(name: Option<&str>) -> Result<()> {
     match name {
         None | Some("heap") => Ok(()),
-        Some(name) => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("access method \"{name}\" does not exist"))),
+        Some(name) => Err(pg_error!(UNDEFINED_OBJECT, "access method \"{name}\" does not exist")),
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) fn storage_code(name: Option<&str>) -> Result<Option<String>> {
         "main" => "m",
         "external" => "e",
         "extended" => "x",
-        _ => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid storage type \"{name}\""))),
+        _ => pg_bail!(INVALID_PARAMETER_VALUE, "invalid storage type \"{name}\""),
     };
     Ok(Some(code.to_owned()))
 }
@@ -78,8 +78,6 @@ pub(super) fn compression_code(name: Option<&str>) -> Result<Option<String>> {
         None | Some("default") => Ok(None),
         Some("pglz") => Ok(Some("p".to_owned())),
         Some("lz4") => Ok(Some("l".to_owned())),
-        Some(name) => {
-            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid compression method \"{name}\"")))
-        }
+        Some(name) => Err(pg_error!(INVALID_PARAMETER_VALUE, "invalid compression method \"{name}\"")),
     }
 }

@@ -6,6 +6,7 @@ use pg::{
     Error, ParsedStatement, Result, SqlState,
     ast::{AlterSubscriptionStmt, AlterSubscriptionType, DefElem, List, Node, ObjectType},
     parsed::not_yet,
+    pg_bail, pg_error,
 };
 
 use super::{
@@ -227,8 +228,7 @@ impl SubscriptionOptions {
             "origin" => {
                 let value = word()?.to_ascii_lowercase();
                 if value != "none" && value != "any" {
-                    let message = format!("unrecognized origin value: \"{value}\"");
-                    return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                    pg_bail!(INVALID_PARAMETER_VALUE, "unrecognized origin value: \"{value}\"");
                 }
                 return Ok(self.only_local.replace(value == "none").is_some());
             }
@@ -311,7 +311,6 @@ fn validate_commit_level(level: String) -> Result<String> {
     if levels.any(|candidate| candidate.eq_ignore_ascii_case(&level)) {
         return Ok(level);
     }
-    let message = format!("invalid value for parameter \"synchronous_commit\": \"{level}\"");
-    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+    Err(pg_error!(INVALID_PARAMETER_VALUE, "invalid value for parameter \"synchronous_commit\": \"{level}\"")
         .with_hint(format!("Available values: {}.", COMMIT_LEVELS.join(", "))))
 }

@@ -6,7 +6,7 @@ use pg::{
     Address, Error, Result, Runtime, SqlState,
     ast::{DefElem, DefineStmt, List, Node},
     catalog::*,
-    oid,
+    oid, pg_bail, pg_error,
 };
 
 use super::{
@@ -110,8 +110,7 @@ impl<'a> Builder<'a> {
         let types = &self.function.input_types;
         let direct = self.aggregate.direct_arguments;
         if self.aggregate.kind != AggregateKind::Normal && ![0, oid::ANY].contains(&self.function.variadic) {
-            let message = "a variadic ordered-set aggregate must use VARIADIC type ANY";
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "a variadic ordered-set aggregate must use VARIADIC type ANY");
         }
 
         let (direct, aggregated) = types.split_at(direct.min(types.len()));
@@ -132,7 +131,7 @@ impl<'a> Builder<'a> {
         let signature = |types: &[u32]| definer.signature(&parts, types);
         let is_coercible = |(from, to): (&u32, &u32)| from == to || definer.analyzer.is_binary_coercible(*from, *to);
         if function.kind != FunctionKind::Function {
-            Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {} does not exist", signature(types))))
+            Err(pg_error!(UNDEFINED_FUNCTION, "function {} does not exist", signature(types)))
         } else if function.returns_set {
             Err(mismatch(format!("function {} returns a set", signature(types))))
         } else if self.function.variadic == oid::ANY

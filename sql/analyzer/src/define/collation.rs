@@ -5,6 +5,7 @@ use pg::{
     ast::{DefineStmt, List, Node},
     catalog::{Collation, Definition, PG_COLLATION, PG_NAMESPACE},
     collation::{self, CollationDefinition, LocaleProvider},
+    pg_bail,
 };
 
 use super::{
@@ -62,10 +63,7 @@ fn read(list: &List) -> Result<CollationDefinition> {
     };
 
     if !is_deterministic && provider != LocaleProvider::Icu {
-        return Err(Error::new(
-            SqlState::FEATURE_NOT_SUPPORTED,
-            "nondeterministic collations not supported with this provider",
-        ));
+        pg_bail!(FEATURE_NOT_SUPPORTED, "nondeterministic collations not supported with this provider");
     }
     Ok(CollationDefinition { is_deterministic, ..CollationDefinition::new(provider, &locale) })
 }

@@ -6,7 +6,7 @@ use pg::{
     Error, ObjectKind, ParsedStatement, Result, SqlState, Value,
     ast::{Node, TypeName},
     catalog::{Catalog, Definition, Function, Part, PartOids, StoredSql, aliases},
-    oids,
+    oids, pg_error,
     tree::{Expr, ExprKind},
 };
 
@@ -135,7 +135,7 @@ impl<'a> Definer<'a> {
         let is_temporary = session.user.authority.as_ref().is_some_and(|authority| authority.begins_with_temporary());
         match session.schemas.iter().find(|schema| is_temporary || !schema.starts_with(TEMPORARY)) {
             Some(schema) => self.namespace(schema),
-            None => Err(Error::new(SqlState::UNDEFINED_SCHEMA, "no schema has been selected to create in")),
+            None => Err(pg_error!(UNDEFINED_SCHEMA, "no schema has been selected to create in")),
         }
     }
 
@@ -163,7 +163,7 @@ impl<'a> Definer<'a> {
                     _ if schemas.iter().any(|schema| schema == "pg_toast") => "TOAST schema",
                     _ => return Ok((target, name.to_owned())),
                 };
-                Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot move objects into or out of {place}")))
+                Err(pg_error!(FEATURE_NOT_SUPPORTED, "cannot move objects into or out of {place}"))
             }
             Node::AlterObjectSchemaStmt(_) => Ok((namespace, name.to_owned())),
             _ => Err(not_yet("this form of ALTER")),
@@ -220,5 +220,5 @@ pub(super) fn is_null(expr: &Expr) -> bool {
 }
 
 fn no_schema(name: &str) -> Error {
-    Error::new(SqlState::UNDEFINED_SCHEMA, format!("schema \"{name}\" does not exist"))
+    pg_error!(UNDEFINED_SCHEMA, "schema \"{name}\" does not exist")
 }

@@ -9,7 +9,7 @@ use pg::{
         ObjectWithArgs, TypeName,
     },
     catalog::*,
-    oid, oids,
+    oid, oids, pg_bail, pg_error,
     settings::{self, Assignment},
 };
 
@@ -130,7 +130,7 @@ pub(super) fn find(definer: &mut Definer<'_>, kind: ObjectType, name: &ObjectWit
         [row] => Ok(Arc::clone(row)),
         _ => {
             let noun = if is_routine { "routine" } else { noun };
-            let error = Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("{noun} name \"{dotted}\" is not unique"));
+            let error = pg_error!(AMBIGUOUS_FUNCTION, "{noun} name \"{dotted}\" is not unique");
             let hint = format!("Specify the argument list to select the {noun} unambiguously.");
             Err(if name.args_unspecified { error.with_hint(hint) } else { error })
         }
@@ -222,8 +222,7 @@ pub(super) fn add_arguments(definer: &mut Definer<'_>, function: &mut Function, 
     }
 
     if function.input_types.len() > MAX_ARGUMENTS {
-        let message = format!("functions cannot have more than {MAX_ARGUMENTS} arguments");
-        return Err(Error::new(SqlState::TOO_MANY_ARGUMENTS, message));
+        pg_bail!(TOO_MANY_ARGUMENTS, "functions cannot have more than {MAX_ARGUMENTS} arguments");
     }
     Ok(())
 }
@@ -487,8 +486,7 @@ pub(super) fn claim(definer: &Definer<'_>, function: &mut Function, replaces: bo
         return Ok(Definition::new(definer.id));
     };
     if !replaces {
-        let message = format!("function \"{}\" already exists with same argument types", function.name);
-        return Err(Error::new(SqlState::DUPLICATE_FUNCTION, message));
+        pg_bail!(DUPLICATE_FUNCTION, "function \"{}\" already exists with same argument types", function.name);
     }
     check_replacement(definer, &old, function)?;
 
@@ -566,10 +564,9 @@ fn validate(definer: &mut Definer<'_>, definition: &Definition, function: &Funct
             SqlState::UNDEFINED_FUNCTION,
             format!("there is no built-in function named \"{}\"", function.source),
         )),
-        (_, Some(file)) if file.strip_prefix("$libdir/").and_then(pg::extensions::named).is_none() => Err(Error::new(
-            SqlState::UNDEFINED_FILE,
-            format!("could not access file \"{file}\": No such file or directory"),
-        )),
+        (_, Some(file)) if file.strip_prefix("$libdir/").and_then(pg::extensions::named).is_none() => {
+            Err(pg_error!(UNDEFINED_FILE, "could not access file \"{file}\": No such file or directory"))
+        }
         (oids::SQL, _) => {
             let catalog: Arc<dyn Catalog> =
                 Arc::new(MemoryCatalog::over(Arc::clone(definer.catalog())).with(definition.clone()));

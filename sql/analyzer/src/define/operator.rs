@@ -12,7 +12,7 @@ use pg::{
     Address, Error, ObjectKind, Result, SqlState,
     ast::{DefElem, DefineStmt, List, Node, ObjectWithArgs},
     catalog::*,
-    oid, oids,
+    oid, oids, pg_bail, pg_error,
 };
 
 use super::{
@@ -125,11 +125,7 @@ fn check_symbol(name: &str) -> Result<()> {
         && !["/*", "--"].iter().any(|start| name.contains(start))
         && (name.len() == 1 || !name.ends_with(['+', '-']) || name.contains(is_special))
         && name != "!=";
-    if is_valid {
-        Ok(())
-    } else {
-        Err(Error::new(SqlState::INVALID_NAME, format!("\"{name}\" is not a valid operator name")))
-    }
+    if is_valid { Ok(()) } else { Err(pg_error!(INVALID_NAME, "\"{name}\" is not a valid operator name")) }
 }
 
 /// Resolves the function of RESTRICT or JOIN; 0 for NONE.
@@ -231,7 +227,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<D
     let mut definition = match existing {
         Some(shell) if shell.function == 0 => definer.definition(shell.oid, "a change of a built-in operator")?,
         Some(_) => {
-            return Err(Error::new(SqlState::DUPLICATE_FUNCTION, format!("operator {} already exists", operator.name)));
+            pg_bail!(DUPLICATE_FUNCTION, "operator {} already exists", operator.name);
         }
         None => Definition::new(definer.id),
     };
@@ -412,8 +408,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
                 let operands = link.operands(&old);
                 let partner = exact(definer, &parts, operands)?;
                 if partner.function == 0 {
-                    let message = format!("operator is only a shell: {}", signature(definer, &parts, operands));
-                    return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message));
+                    pg_bail!(UNDEFINED_FUNCTION, "operator is only a shell: {}", signature(definer, &parts, operands));
                 } else if link == Link::Negator && partner.oid == oid {
                     return Err(invalid_function("operator cannot be its own negator"));
                 } else if ![0, partner.oid].contains(&link.get(&old)) {

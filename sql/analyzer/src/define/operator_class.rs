@@ -12,6 +12,7 @@ use pg::{
     catalog::*,
     oid,
     oids::is_user_defined,
+    pg_error,
 };
 
 use super::{
@@ -546,11 +547,8 @@ fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: 
                 "{noun} {number} ({left}, {right}) of operator family {name} for access method {}: {object}",
                 method.name
             );
-            return Err(Error::new(
-                SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-                format!("cannot drop {member} because {class} requires it"),
-            )
-            .with_hint(format!("You can drop {class} instead.")));
+            return Err(pg_error!(DEPENDENT_OBJECTS_STILL_EXIST, "cannot drop {member} because {class} requires it")
+                .with_hint(format!("You can drop {class} instead.")));
         }
         definition.rows.retain(|row| row.address().oid != oid);
     }

@@ -3,13 +3,14 @@
 use pg::{
     Error, Result, SqlState,
     ast::{DefElem, List, Node, TypeName},
+    pg_error,
 };
 
 use crate::syntax::{error_at, names, nodes, position};
 
 /// Returns the error 0A000.
 pub(super) fn not_yet(description: &str) -> Error {
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{description} is not supported yet"))
+    pg_error!(FEATURE_NOT_SUPPORTED, "{description} is not supported yet")
 }
 
 /// Returns the error 42601.
@@ -49,7 +50,7 @@ pub(super) fn duplicate(message: impl Into<String>) -> Error {
 
 /// Returns the error 23505, which PostgreSQL gives where only an index of its catalog prevents a duplicate.
 pub(super) fn duplicate_key(index: &str) -> Error {
-    Error::new(SqlState::UNIQUE_VIOLATION, format!("duplicate key value violates unique constraint \"{index}\""))
+    pg_error!(UNIQUE_VIOLATION, "duplicate key value violates unique constraint \"{index}\"")
 }
 
 /// Like [`duplicate_key`], with a `detail` that shows the key to superusers.

@@ -1,9 +1,10 @@
 //! CREATE and ALTER SCHEMA. The statements inside CREATE SCHEMA are run separately, as is AUTHORIZATION.
 
 use pg::{
-    Error, ObjectKind, Result, SqlState,
+    Error, ObjectKind, Result,
     ast::{CreateSchemaStmt, Node},
     catalog::{Catalog, Definition, Schema},
+    pg_error,
 };
 
 use super::{
@@ -14,14 +15,14 @@ use crate::deparse::identifier;
 
 fn check_not_reserved(name: &str) -> Result<()> {
     if name.starts_with("pg_") {
-        return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
+        return Err(pg_error!(RESERVED_NAME, "unacceptable schema name \"{name}\"")
             .with_detail("The prefix \"pg_\" is reserved for system schemas."));
     }
     Ok(())
 }
 
 fn duplicate_schema(name: &str) -> Error {
-    Error::new(SqlState::DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))
+    pg_error!(DUPLICATE_SCHEMA, "schema \"{name}\" already exists")
 }
 
 /// Fails with 42P06 or 42939 if a schema cannot be renamed to `name`.

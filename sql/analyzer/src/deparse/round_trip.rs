@@ -12,7 +12,7 @@ use pg::{
     Error, Result, SqlState, Value,
     ast::Node,
     catalog::{Catalog, StoredSql},
-    oid,
+    oid, pg_error,
     tree::{self, Expr, ExprKind, FromItem, Func, Join, Query, Relation, visit_queries_mut},
 };
 
@@ -114,7 +114,7 @@ pub fn check_same_trees(original: Vec<Query>, text: &str, again: Result<Vec<Quer
         Err(error) if error.state() == SqlState::STATEMENT_TOO_COMPLEX => return Err(error.with_position(None)),
         Err(error) => format!("could not be read ({})", error.message()),
     };
-    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "storing this definition is not supported")
+    Err(pg_error!(FEATURE_NOT_SUPPORTED, "storing this definition is not supported")
         .with_detail(format!("Its stored form {fault}: {text}"))
         .with_hint("Write it in another way, for example with a distinct name for each column."))
 }

@@ -1,10 +1,10 @@
 //! The definitions of functions and procedures, for `pg_get_functiondef` and its kin.
 
 use pg::{
-    Error, Result, SqlState,
+    Result,
     ast::Node,
     catalog::{AggregateKind, Argument, ArgumentMode, Function, FunctionKind, Volatility, builtin},
-    oids,
+    oids, pg_bail,
 };
 
 use super::{
@@ -165,10 +165,7 @@ impl Deparser<'_> {
     /// Implements `pg_get_functiondef`. Fails with 42809 for an aggregate.
     pub fn function_definition(&self, function: &Function) -> Result<String> {
         if function.kind == FunctionKind::Aggregate {
-            return Err(Error::new(
-                SqlState::WRONG_OBJECT_TYPE,
-                format!("\"{}\" is an aggregate function", function.name),
-            ));
+            pg_bail!(WRONG_OBJECT_TYPE, "\"{}\" is an aggregate function", function.name);
         }
 
         let kind = if function.kind == FunctionKind::Procedure { "PROCEDURE" } else { "FUNCTION" };

@@ -5,7 +5,7 @@ use pg::{
     Error, Result, SqlState,
     ast::{CoercionForm, FuncCall, NamedArgExpr, Node},
     catalog::{Aggregate, AggregateKind, FunctionKind, TypeKind},
-    oid,
+    oid, pg_error,
     tree::{Aggref, CastForm, Expr, ExprKind, Func, FuncForm, NamedArg, WindowFunc},
 };
 
@@ -131,7 +131,7 @@ impl Analyzer<'_> {
     /// Reads `pg_cast_elements(array, conversion)`, the stored form of a user-defined cast of each element. The
     /// conversion is written with a NULL in the place of the element.
     fn marked_element_cast(&self, array: Expr, mut element: Expr) -> Result<Expr> {
-        let malformed = || Error::new(SqlState::DATATYPE_MISMATCH, "this is not a cast of an array's elements");
+        let malformed = || pg_error!(DATATYPE_MISMATCH, "this is not a cast of an array's elements");
         let (source, typmod) = self.base_type_and_typmod(array.ty, array.typmod);
         let from = self.element_type(source).ok_or_else(malformed)?;
 

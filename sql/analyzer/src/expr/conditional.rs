@@ -3,7 +3,7 @@
 use pg::{
     Error, Result, SqlState,
     ast::{CaseExpr, CoalesceExpr, MinMaxExpr, MinMaxOp, Node},
-    oid,
+    oid, pg_bail,
     tree::{Case, Expr, ExprKind},
 };
 
@@ -66,8 +66,7 @@ impl Analyzer<'_> {
         let args = self.operands(&node.args)?;
         let (args, ty, typmod) = self.unify(args, if greatest { "GREATEST" } else { "LEAST" })?;
         let Some(less) = self.catalog.operator(self.sort_operators(ty).less).map(|operator| operator.function) else {
-            let message = format!("could not identify a comparison function for type {}", self.type_text(ty));
-            return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message));
+            pg_bail!(UNDEFINED_FUNCTION, "could not identify a comparison function for type {}", self.type_text(ty));
         };
         Ok(Expr::new(ExprKind::MinMax { greatest, less, args }, ty).with_typmod(typmod).at(position(node.location)))
     }

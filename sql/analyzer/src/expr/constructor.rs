@@ -1,9 +1,9 @@
 //! The constructors of arrays and rows (manual, 4.2.12 and 4.2.13).
 
 use pg::{
-    Error, Result, SqlState,
+    Result, SqlState,
     ast::{A_ArrayExpr, Node, RowExpr},
-    oid,
+    oid, pg_bail,
     tree::{CastForm, Expr, ExprKind},
 };
 
@@ -35,8 +35,7 @@ impl Analyzer<'_> {
 
         let (ty, element, elements) = match target {
             Some((ty, ..)) if is_vector(ty) && (multidims || items.is_empty()) => {
-                let message = format!("array is not a valid {}", self.type_text(ty));
-                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+                pg_bail!(DATATYPE_MISMATCH, "array is not a valid {}", self.type_text(ty));
             }
             Some((ty, element, typmod)) => {
                 let cast = |item| self.cast(item, if multidims { ty } else { element }, typmod, None);

@@ -3,7 +3,7 @@
 use pg::{
     Error, Result, SqlState, Value,
     ast::{A_Indices, A_Indirection, Node},
-    oid,
+    oid, pg_bail,
     stack::{MAX_DEPTH, too_deep},
     tree::{Expr, ExprKind, Subscript},
 };
@@ -153,7 +153,7 @@ impl Analyzer<'_> {
 
     fn hstore_key(&mut self, subscripts: &[&A_Indices]) -> Result<Expr> {
         let [A_Indices { is_slice: false, uidx: Some(node), .. }] = subscripts else {
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "hstore allows only one subscript"));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "hstore allows only one subscript");
         };
         let key = self.subexpr(node)?;
         let wrong = || error_at(SqlState::DATATYPE_MISMATCH, "hstore subscript must have type text", start_of(node));

@@ -4,7 +4,7 @@ use pg::{
     Error, Result, SqlState,
     ast::{Alias, ColumnDef, FuncCall, List, Node, RangeFunction},
     catalog::TypeKind,
-    oid,
+    oid, pg_bail,
     tree::{self, Column, Expr, ExprKind, FromFunction, Relation},
 };
 
@@ -220,8 +220,7 @@ impl Analyzer<'_> {
             let Node::ColumnDef(definition) = node else { continue };
             let column = self.defined_column(definition)?;
             if columns.iter().any(|earlier| earlier.name == column.name) {
-                let message = format!("column name \"{}\" specified more than once", column.name);
-                return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+                pg_bail!(DUPLICATE_COLUMN, "column name \"{}\" specified more than once", column.name);
             }
             columns.push(column);
         }
@@ -250,8 +249,7 @@ impl Analyzer<'_> {
         }
 
         if self.is_pseudo_type(ty)? && !matches!(ty, oid::RECORD | oid::RECORD_ARRAY) {
-            let message = format!("column \"{name}\" has pseudo-type {}", self.type_text(ty));
-            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+            pg_bail!(INVALID_TABLE_DEFINITION, "column \"{name}\" has pseudo-type {}", self.type_text(ty));
         }
         Ok(Column { collation, ..tree::column(name, ty, typmod) })
     }

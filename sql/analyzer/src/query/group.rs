@@ -4,6 +4,7 @@
 use pg::{
     Error, Result, SqlState,
     ast::{self, CoercionForm, GroupingSetKind, List, Node},
+    pg_error,
     tree::{self, Expr, ExprKind, GroupingSet, Query, SortGroup, Target, Var},
 };
 
@@ -102,10 +103,7 @@ impl Groups<'_> {
         let relation = &self.query.relations[var.relation];
         let name = format!("\"{}.{}\"", relation.name, Analyzer::attribute_name(relation, var.attnum));
         if var.levels_up > 0 {
-            return Error::new(
-                SqlState::GROUPING_ERROR,
-                format!("subquery uses ungrouped column {name} from outer query"),
-            );
+            return pg_error!(GROUPING_ERROR, "subquery uses ungrouped column {name} from outer query");
         }
 
         let message = format!("column {name} must appear in the GROUP BY clause or be used in an aggregate function");
@@ -238,9 +236,8 @@ impl Analyzer<'_> {
 
     /// Checks the select list and HAVING of a grouped query, and links its calls of GROUPING to their keys.
     pub(super) fn check_grouping(&self, query: &mut Query) -> Result<()> {
-        let sets = tree::expand_grouping_sets(&query.grouping.sets, query.grouping.is_distinct).ok_or_else(|| {
-            Error::new(SqlState::STATEMENT_TOO_COMPLEX, "too many grouping sets present (maximum 4096)")
-        })?;
+        let sets = tree::expand_grouping_sets(&query.grouping.sets, query.grouping.is_distinct)
+            .ok_or_else(|| pg_error!(STATEMENT_TOO_COMPLEX, "too many grouping sets present (maximum 4096)"))?;
         if sets.len() == 1 && !query.grouping.keys.is_empty() {
             query.grouping.sets.clear();
         }

@@ -6,8 +6,9 @@
 use std::{mem, sync::Arc};
 
 use pg::{
-    Error, Result, SqlState,
+    Result,
     ast::{JoinExpr, JoinType},
+    pg_bail, pg_error,
     tree::{BoolOp, CastForm, Expr, ExprKind, FromItem, Join, JoinKind},
 };
 
@@ -28,14 +29,11 @@ fn using_position(columns: &Columns, name: &str, side: &str) -> Result<usize> {
     let mut namesakes = columns.iter().enumerate().filter(|(_, (column, _))| column == name);
     match (namesakes.next(), namesakes.next()) {
         (Some((at, _)), None) => Ok(at),
-        (None, _) => Err(Error::new(
-            SqlState::UNDEFINED_COLUMN,
-            format!("column \"{name}\" specified in USING clause does not exist in {side} table"),
+        (None, _) => Err(pg_error!(
+            UNDEFINED_COLUMN,
+            "column \"{name}\" specified in USING clause does not exist in {side} table"
         )),
-        _ => Err(Error::new(
-            SqlState::AMBIGUOUS_COLUMN,
-            format!("common column name \"{name}\" appears more than once in {side} table"),
-        )),
+        _ => Err(pg_error!(AMBIGUOUS_COLUMN, "common column name \"{name}\" appears more than once in {side} table")),
     }
 }
 
@@ -104,8 +102,7 @@ impl Analyzer<'_> {
         }
 
         if columns.len() > MAX_COLUMNS {
-            let message = format!("joins can have at most {MAX_COLUMNS} columns");
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+            pg_bail!(PROGRAM_LIMIT_EXCEEDED, "joins can have at most {MAX_COLUMNS} columns");
         }
         let items = self.name_join(&mut join, columns, node, items)?;
         Ok((FromItem::Join(Box::new(join)), items))
@@ -121,8 +118,7 @@ impl Analyzer<'_> {
     ) -> Result<Vec<(String, Expr)>> {
         for name in using {
             if join.using.iter().any(|earlier| earlier == name) {
-                let message = format!("column name \"{name}\" appears more than once in USING clause");
-                return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+                pg_bail!(DUPLICATE_COLUMN, "column name \"{name}\" appears more than once in USING clause");
             }
             join.using.push((*name).to_owned());
             join.sources.push((using_position(left, name, "left")? + 1, using_position(right, name, "right")? + 1));

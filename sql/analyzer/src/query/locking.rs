@@ -1,8 +1,9 @@
 //! The locking clauses of SELECT: FOR UPDATE and its weaker forms. A lock on a subquery covers all tables within it.
 
 use pg::{
-    Error, Result, SqlState,
+    Result, SqlState,
     ast::{List, LockClauseStrength, LockWaitPolicy, LockingClause, Node, RangeVar},
+    pg_error,
     tree::{ExprKind, LockStrength, Query, Relation, RowMark, WaitPolicy},
 };
 
@@ -41,7 +42,7 @@ fn check_lockable(query: &Query, strength: LockStrength) -> Result<()> {
         (query.has_target_srfs(), "set-returning functions in the target list"),
     ];
     let Some((_, obstacle)) = obstacles.iter().find(|(is_present, _)| *is_present) else { return Ok(()) };
-    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{} is not allowed with {obstacle}", strength.name())))
+    Err(pg_error!(FEATURE_NOT_SUPPORTED, "{} is not allowed with {obstacle}", strength.name()))
 }
 
 /// If a relation has no rows that can be locked, returns what it is.

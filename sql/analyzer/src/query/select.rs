@@ -4,7 +4,7 @@
 use pg::{
     Error, Result, SqlState,
     ast::{LimitOption, List, Node, SelectStmt, SetOperation},
-    oid,
+    oid, pg_bail,
     tree::{Column, Expr, FromItem, Query, Relation, Target},
 };
 
@@ -66,8 +66,7 @@ impl Analyzer<'_> {
         })?;
 
         if query.targets.len() > MAX_TARGETS {
-            let message = format!("target lists can have at most {MAX_TARGETS} entries");
-            return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
+            pg_bail!(TOO_MANY_COLUMNS, "target lists can have at most {MAX_TARGETS} entries");
         }
 
         self.assign_query_collations(&mut query)?;
@@ -179,8 +178,7 @@ impl Analyzer<'_> {
 
         let with_ties = select.limitOption == LimitOption::LIMIT_OPTION_WITH_TIES;
         if with_ties && matches!(&select.limitCount, Some(Node::A_Const(count)) if count.isnull) {
-            let message = "row count cannot be null in FETCH FIRST ... WITH TIES clause";
-            return Err(Error::new(SqlState::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, message));
+            pg_bail!(INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, "row count cannot be null in FETCH FIRST ... WITH TIES clause");
         }
 
         let query = &mut self.level_mut().query;
@@ -224,8 +222,7 @@ impl Analyzer<'_> {
         let sort = self.sort_clause(&select.sortClause, &mut targets, Matching::Outputs(Place::OrderBy))?;
         self.limit_clauses(select)?;
         if let Some(strength) = first_strength(&select.lockingClause) {
-            let message = format!("{} cannot be applied to VALUES", strength.name());
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "{} cannot be applied to VALUES", strength.name());
         }
 
         let query = &mut self.level_mut().query;

@@ -4,9 +4,9 @@
 //! other casts, which the deparser must not see.
 
 use pg::{
-    Error, Result, SqlState,
+    Result, SqlState,
     ast::{SelectStmt, SetOperation},
-    oid,
+    oid, pg_error,
     tree::{Column, Expr, SetKind, SetOp, SetTree, SortGroup, Target, Var},
 };
 
@@ -27,8 +27,7 @@ type Operand = (SetTree, Vec<Expr>);
 
 fn refuse_locking(select: &SelectStmt) -> Result<()> {
     let Some(strength) = first_strength(&select.lockingClause) else { return Ok(()) };
-    let message = format!("{} is not allowed with UNION/INTERSECT/EXCEPT", strength.name());
-    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+    Err(pg_error!(FEATURE_NOT_SUPPORTED, "{} is not allowed with UNION/INTERSECT/EXCEPT", strength.name()))
 }
 
 /// Returns whether an operand has clauses that make it a query of its own.

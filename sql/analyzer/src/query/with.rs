@@ -3,7 +3,7 @@
 use pg::{
     Error, Result, SqlState,
     ast::{CTECycleClause, CTEMaterialize, CommonTableExpr, List, Node, WithClause},
-    oid,
+    oid, pg_bail, pg_error,
     tree::{self, Column, Cte, CteRef, CycleClause, Expr, Query, Relation, SearchClause, SetTree},
 };
 
@@ -46,18 +46,15 @@ fn check_clause_columns(cte: &Cte, clause: &str, read: &[String], added: &[(&str
     let exists = |name: &str| cte.columns.iter().any(|column| column.name == name);
     for (at, name) in read.iter().enumerate() {
         if !exists(name) {
-            let message = format!("{clause} column \"{name}\" not in WITH query column list");
-            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+            pg_bail!(SYNTAX_ERROR, "{clause} column \"{name}\" not in WITH query column list");
         }
         if read[..at].contains(name) {
-            let message = format!("{clause} column \"{name}\" specified more than once");
-            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+            pg_bail!(DUPLICATE_COLUMN, "{clause} column \"{name}\" specified more than once");
         }
     }
 
     let Some((role, name)) = added.iter().find(|(_, name)| exists(name)) else { return Ok(()) };
-    let message = format!("{clause} {role} column name \"{name}\" already used in WITH query column list");
-    Err(Error::new(SqlState::SYNTAX_ERROR, message))
+    Err(pg_error!(SYNTAX_ERROR, "{clause} {role} column name \"{name}\" already used in WITH query column list"))
 }
 
 /// Checks SEARCH and CYCLE of an item whose `columns` do not have theirs yet.

@@ -1,9 +1,9 @@
 //! The arguments of a resolved call: their casts, the defaults of those that are left out, and the output columns.
 
 use pg::{
-    Error, Result, SqlState,
+    Result,
     catalog::{Argument, Function, FunctionKind},
-    oid,
+    oid, pg_error,
     tree::{Expr, ExprKind, Func, FuncForm},
 };
 
@@ -39,7 +39,7 @@ impl Analyzer<'_> {
 
     /// Analyses the default of a parameter.
     pub fn argument_default(&mut self, parameter: &Argument) -> Result<Expr> {
-        let missing = || Error::new(SqlState::UNDEFINED_FUNCTION, "a function's argument has no default");
+        let missing = || pg_error!(UNDEFINED_FUNCTION, "a function's argument has no default");
         let sql = parameter.default.as_ref().ok_or_else(missing)?;
         let mut default = self.stored(sql, |this| {
             let value = this.standalone(sql.node()?, Place::FunctionDefault, ExpressionScope::Empty, None)?;

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use pg::{
-    Error, Result, SqlState,
+    Result,
     catalog::{Argument, Function, FunctionKind},
+    pg_error,
 };
 
 use super::overload::Choice;
@@ -212,10 +213,7 @@ impl Analyzer<'_> {
                 let result = self.substitute(args, &mut types, function.result, true)?;
                 Ok((function, result, types))
             }
-            _ => {
-                let message = format!("function {} does not exist", self.call_signature(names, call));
-                Err(Error::new(SqlState::UNDEFINED_FUNCTION, message))
-            }
+            _ => Err(pg_error!(UNDEFINED_FUNCTION, "function {} does not exist", self.call_signature(names, call))),
         }
     }
 }

@@ -7,6 +7,7 @@ use pg::{
     ast::RangeVar,
     catalog::{CatalogRow, Function, Relation, Rule, Trigger, Type, extension_types},
     oids::PG_CATALOG,
+    pg_error,
 };
 
 use crate::{
@@ -58,10 +59,7 @@ impl Analyzer<'_> {
                 let message = format!("cross-database references are not implemented: {}", names.join("."));
                 Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
             }
-            _ => {
-                let message = format!("improper qualified name (too many dotted names): {}", names.join("."));
-                Err(Error::new(SqlState::SYNTAX_ERROR, message))
-            }
+            _ => Err(pg_error!(SYNTAX_ERROR, "improper qualified name (too many dotted names): {}", names.join("."))),
         }
     }
 
@@ -71,7 +69,7 @@ impl Analyzer<'_> {
             (None, name) => Ok((self.source.path.clone(), name)),
             (Some(schema), name) => match self.find_schema(schema) {
                 Some(oid) => Ok((vec![oid], name)),
-                None => Err(Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"))),
+                None => Err(pg_error!(INVALID_SCHEMA_NAME, "schema \"{schema}\" does not exist")),
             },
         }
     }
@@ -143,15 +141,14 @@ impl Analyzer<'_> {
     /// Looks up a relation by its oid. Fails with 42P01 if there is none.
     pub fn relation_by_oid(&self, oid: u32) -> Result<Arc<Relation>> {
         self.recorded(Lookup::Relation(oid), self.catalog.relation(oid))
-            .ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")))
+            .ok_or_else(|| pg_error!(UNDEFINED_TABLE, "relation with OID {oid} does not exist"))
     }
 
     /// Looks up a function by its oid. Fails with 42883 if there is none.
     pub fn function_by_oid(&self, oid: u32) -> Result<Arc<Function>> {
         let function = self.catalog.function(oid);
         let function = if oid < FIRST_USER_OID { function } else { self.recorded(Lookup::Function(oid), function) };
-        function
-            .ok_or_else(|| Error::new(SqlState::UNDEFINED_FUNCTION, format!("function with OID {oid} does not exist")))
+        function.ok_or_else(|| pg_error!(UNDEFINED_FUNCTION, "function with OID {oid} does not exist"))
     }
 
     /// Returns the rules of a relation, ordered by name.

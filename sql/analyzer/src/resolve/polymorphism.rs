@@ -9,6 +9,7 @@ use pg::{
         ANYARRAY, ANYCOMPATIBLE, ANYCOMPATIBLEARRAY, ANYCOMPATIBLEMULTIRANGE, ANYCOMPATIBLENONARRAY,
         ANYCOMPATIBLERANGE, ANYELEMENT, ANYENUM, ANYMULTIRANGE, ANYNONARRAY, ANYRANGE, TEXT, UNKNOWN,
     },
+    pg_bail, pg_error,
 };
 
 use crate::analyzer::Analyzer;
@@ -191,8 +192,7 @@ impl Analyzer<'_> {
             && (declared.iter().filter(in_first_family).count() > 1
                 || (result != ANYARRAY && in_first_family(&&result)))
         {
-            let message = "cannot determine element type of \"anyarray\" argument";
-            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            pg_bail!(DATATYPE_MISMATCH, "cannot determine element type of \"anyarray\" argument");
         }
 
         let resolve = |ty: u32| match classify(ty) {
@@ -211,8 +211,7 @@ impl Analyzer<'_> {
 
     fn bound_type(&self, bound: &[Option<u32>; 4], family: usize, shape: Shape) -> Result<u32> {
         let undetermined = |name: String| {
-            let message = format!("could not determine polymorphic type {name}because input has type unknown");
-            Error::new(SqlState::DATATYPE_MISMATCH, message)
+            pg_error!(DATATYPE_MISMATCH, "could not determine polymorphic type {name}because input has type unknown")
         };
         if let Some(ty) = bound[shape as usize] {
             return Ok(ty);

@@ -6,6 +6,7 @@ use pg::{
     Error, Level, Result, SqlState,
     ast::{Node, RangeVar, TypeName},
     catalog::Type,
+    pg_bail,
 };
 
 use super::name::FIRST_USER_OID;
@@ -78,14 +79,12 @@ impl Analyzer<'_> {
         let parts = names(&name.names);
         let Some((column, table @ ([_] | [_, _] | [_, _, _]))) = parts.split_last() else {
             let amount = if parts.len() < 2 { "few" } else { "many" };
-            let message = format!("improper %TYPE reference (too {amount} dotted names): {}", parts.join("."));
-            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+            pg_bail!(SYNTAX_ERROR, "improper %TYPE reference (too {amount} dotted names): {}", parts.join("."));
         };
 
         let relation = self.relation_named(table).map_err(|error| error.with_position(None))?;
         let Some((_, column)) = relation.column_named(column) else {
-            let message = format!("column \"{column}\" of relation \"{}\" does not exist", relation.name);
-            return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
+            pg_bail!(UNDEFINED_COLUMN, "column \"{column}\" of relation \"{}\" does not exist", relation.name);
         };
 
         let message = format!("type reference {} converted to {}", type_name_text(name), self.type_text(column.ty));

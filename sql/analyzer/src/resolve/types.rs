@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use pg::{
-    Error, Result, SqlState,
+    Result, SqlState,
     catalog::{Relation, Type},
-    oid,
+    oid, pg_error,
 };
 
 use super::name::FIRST_USER_OID;
@@ -26,8 +26,7 @@ impl Analyzer<'_> {
 
     /// Looks up a type by its oid. Fails with 42704 if there is none.
     pub fn type_row(&self, ty: u32) -> Result<Arc<Type>> {
-        self.find_type(ty)
-            .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {ty} does not exist")))
+        self.find_type(ty).ok_or_else(|| pg_error!(UNDEFINED_OBJECT, "type with OID {ty} does not exist"))
     }
 
     /// Returns the type below all domains.

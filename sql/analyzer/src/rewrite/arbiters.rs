@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use pg::{
-    Error, Result, Runtime, SqlState,
+    Error, Result, Runtime,
     catalog::{Index, Relation as Table, StoredSql},
+    pg_bail,
     tree::{Arbiter, ConflictClause, ConflictKey, Expr, ExprKind},
 };
 
@@ -23,8 +24,7 @@ impl Analyzer<'_> {
     pub(super) fn arbiters(&mut self, conflict: &ConflictClause, table: &Arc<Table>) -> Result<Option<Vec<Arbiter>>> {
         if let Some((name, _)) = &conflict.constraint {
             if table.indexes.iter().all(|index| index.name != *name) {
-                let message = "constraint in ON CONFLICT clause has no associated index";
-                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+                pg_bail!(WRONG_OBJECT_TYPE, "constraint in ON CONFLICT clause has no associated index");
             }
             return Ok(Some(vec![Arbiter { name: name.clone(), predicate: None }]));
         }

@@ -6,7 +6,7 @@
 use pg::{
     Error, Result, SqlState, Value,
     catalog::{Attribute, Relation as Table, StoredSql, TypeKind},
-    oid,
+    oid, pg_bail,
     tree::{Assignment, Expr, ExprKind, MergeCommand, Overriding, Query, WriteKind},
 };
 
@@ -34,8 +34,7 @@ pub(super) fn former_value(value: &mut Expr) -> Option<&mut Expr> {
 /// Combines two assignments to parts of a column, so that the constraints of a domain see only the result of both.
 fn combine(mut earlier: Expr, mut later: Expr, column: &Attribute) -> Result<Expr> {
     let (Some(_), Some(former)) = (former_value(&mut earlier), former_value(&mut later)) else {
-        let message = format!("multiple assignments to same column \"{}\"", column.name);
-        return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        pg_bail!(SYNTAX_ERROR, "multiple assignments to same column \"{}\"", column.name);
     };
     while let ExprKind::CoerceToDomain(operand, _) | ExprKind::Relabel(operand, _) = &mut earlier.kind {
         earlier = operand.take();

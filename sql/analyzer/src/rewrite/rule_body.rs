@@ -13,6 +13,7 @@ use pg::{
     Error, Result, SqlState,
     ast::{self, CmdType, Node},
     catalog::{Relation as Table, RuleEvent},
+    pg_bail, pg_error,
     tree::{Expr, NOTIFY_COLUMN, Query, Relation, Target, WriteKind},
 };
 
@@ -44,7 +45,7 @@ fn invalid_error(message: impl Into<String>) -> Error {
 }
 
 pub(super) fn set_operation_error() -> Error {
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, "conditional UNION/INTERSECT/EXCEPT statements are not implemented")
+    pg_error!(FEATURE_NOT_SUPPORTED, "conditional UNION/INTERSECT/EXCEPT statements are not implemented")
 }
 
 /// Returns the query of an action that is `INSERT … SELECT`.
@@ -124,8 +125,7 @@ fn check_rows(action: &mut Query, event: RuleEvent, condition: Option<&Expr>) ->
 
     for (row, name) in [(OLD, "OLD"), (NEW, "NEW")] {
         if action.ctes.iter().any(|cte| query_reads(&cte.query, 2, row)) {
-            let message = format!("cannot refer to {name} within WITH query");
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "cannot refer to {name} within WITH query");
         }
     }
 

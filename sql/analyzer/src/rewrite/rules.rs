@@ -8,7 +8,7 @@ use std::sync::Arc;
 use pg::{
     Error, Result, SqlState, Value,
     catalog::{Key, PG_REWRITE, PG_TRIGGER, Relation as Table, RelationKind, Rule, RuleEvent, StoredSql},
-    oid,
+    oid, pg_bail,
     tree::{
         self, BoolTest, Expr, ExprKind, FromItem, NOTIFY_COLUMN, Permissions, Query, Relation, SubLinkKind, Target,
         Var, WriteKind,
@@ -266,7 +266,7 @@ impl Analyzer<'_> {
     /// Does what must precede rules: replaces CURRENT OF, and notes the columns that ON CONSTRAINT reads.
     fn prepare_write(&self, query: &mut Query, table: &Table) -> Result<()> {
         if table.kind == RelationKind::Sequence {
-            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot change sequence \"{}\"", table.name)));
+            pg_bail!(WRONG_OBJECT_TYPE, "cannot change sequence \"{}\"", table.name);
         }
 
         add_returned_rows(query);

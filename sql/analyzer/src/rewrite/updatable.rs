@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use pg::{
     Error, Result, SqlState,
     catalog::{Relation as Table, RelationKind, RuleEvent, Trigger},
+    pg_error,
     tree::{Expr, FromItem, MergeCommand, Modify, Permissions, Query, Relation, Target, WriteCheck, WriteKind},
 };
 
@@ -203,15 +204,12 @@ impl Analyzer<'_> {
         }
         let [inserted, updated] = map_columns(modify, &of_view, view, &rows)?;
         if operations.iter().any(|operation| self.has_instead_trigger(view, *operation)) {
-            return Err(Error::new(
-                SqlState::FEATURE_NOT_SUPPORTED,
-                format!("cannot merge into view \"{}\"", view.name),
-            )
-            .with_detail("MERGE is not supported for views with INSTEAD OF triggers for some actions but not all.")
-            .with_hint(
-                "To enable merging into the view, either provide a full set of INSTEAD OF triggers or drop the \
+            return Err(pg_error!(FEATURE_NOT_SUPPORTED, "cannot merge into view \"{}\"", view.name)
+                .with_detail("MERGE is not supported for views with INSTEAD OF triggers for some actions but not all.")
+                .with_hint(
+                    "To enable merging into the view, either provide a full set of INSTEAD OF triggers or drop the \
                      existing INSTEAD OF triggers.",
-            ));
+                ));
         }
 
         let read = rows.relations.swap_remove(0);

@@ -1,10 +1,10 @@
 //! Puts in the query of each view that a statement reads, and the policies of each table (manual, 39.2).
 
 use pg::{
-    Error, Result, SqlState, Value,
+    Error, Result, Value,
     ast::Node,
     catalog::Relation as Table,
-    oid,
+    oid, pg_bail, pg_error,
     tree::{BoolOp, Expr, FromItem, Permissions, Query, Relation, Target, Var},
 };
 
@@ -13,8 +13,7 @@ use crate::Analyzer;
 
 /// Returns the error for a view or rule that leads back to its relation.
 pub(super) fn recursion_error(table: &Table) -> Error {
-    let message = format!("infinite recursion detected in rules for relation \"{}\"", table.name);
-    Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)
+    pg_error!(INVALID_OBJECT_DEFINITION, "infinite recursion detected in rules for relation \"{}\"", table.name)
 }
 
 /// Moves the conditions that protect the rows of a view into a subquery, which no other condition can enter.
@@ -68,8 +67,7 @@ impl Analyzer<'_> {
     pub(super) fn check_unrestricted(&self, view: &Table) -> Result<()> {
         let is_restricted = self.session.user.authority.as_ref().is_some_and(|authority| authority.restricts_views());
         if is_restricted && !pg::oids::is_system(view.oid) && view.namespace != pg::oids::INFORMATION_SCHEMA {
-            let message = format!("access to non-system view \"{}\" is restricted", view.name);
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            pg_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "access to non-system view \"{}\" is restricted", view.name);
         }
         Ok(())
     }

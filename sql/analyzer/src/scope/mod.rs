@@ -14,6 +14,7 @@ use std::sync::Arc;
 use pg::{
     Error, Result, SqlState, ast,
     catalog::{self, RelationKind},
+    pg_bail,
     tree::{Column, Expr, JoinRow, Query, Relation, Var},
 };
 
@@ -360,8 +361,7 @@ impl Analyzer<'_> {
         for a in one.iter().filter(|item| item.visibility.has_name()) {
             let mut namesakes = other.iter().filter(|b| b.visibility.has_name() && a.name == b.name);
             if namesakes.any(|b| schema(a).zip(schema(b)).is_none_or(|(a, b)| a == b)) {
-                let message = format!("table name \"{}\" specified more than once", a.name);
-                return Err(Error::new(SqlState::DUPLICATE_ALIAS, message));
+                pg_bail!(DUPLICATE_ALIAS, "table name \"{}\" specified more than once", a.name);
             }
         }
         Ok(())

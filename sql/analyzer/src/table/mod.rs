@@ -12,6 +12,7 @@ use pg::{
     catalog::{Catalog, Relation, Volatility},
     oid,
     oids::is_user_defined,
+    pg_bail, pg_error,
     tree::{Expr, ExprKind},
 };
 
@@ -182,8 +183,7 @@ impl Analyzer<'_> {
             error_at(SqlState::FEATURE_NOT_SUPPORTED, message, at).with_detail(detail)
         };
         if self.type_row(column.ty)?.domain().is_some() {
-            let message = format!("virtual generated column \"{name}\" cannot have a domain type");
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "virtual generated column \"{name}\" cannot have a domain type");
         }
         if is_user_defined(column.ty) {
             return Err(refusal(
@@ -205,7 +205,7 @@ impl Analyzer<'_> {
         if expr.ty == oid::UNKNOWN || volatility(&**self.catalog, expr)? == Volatility::Immutable {
             Ok(())
         } else {
-            Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, "generation expression is not immutable"))
+            Err(pg_error!(INVALID_OBJECT_DEFINITION, "generation expression is not immutable"))
         }
     }
 }

@@ -7,6 +7,7 @@ use pg::{
     eval::{RowEnvironment, Scalar},
     oid,
     partition::{BoundConflict, KeyPart, PartitionBound, PartitionBounds, PartitionKey, RangeBoundValue},
+    pg_bail,
 };
 
 use crate::{
@@ -43,7 +44,7 @@ fn build(
                 None => RangeBoundValue::Value(value(node, at)?),
             });
             if matches!(all.last(), Some(RangeBoundValue::Value(Value::Null))) {
-                return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, "cannot specify NULL in range bound"));
+                pg_bail!(INVALID_OBJECT_DEFINITION, "cannot specify NULL in range bound");
             }
         }
 

@@ -9,6 +9,7 @@ use pg::{
     oid,
     oids::is_user_defined,
     partition::{KeyPart, PartitionKey},
+    pg_bail, pg_error,
     tree::{Expr, ExprKind, Var},
 };
 
@@ -29,7 +30,7 @@ fn invalid(message: impl Into<String>) -> Error {
 }
 
 fn unsupported(feature: &str) -> Error {
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported yet"))
+    pg_error!(FEATURE_NOT_SUPPORTED, "{feature} is not supported yet")
 }
 
 fn method_of(strategy: char) -> (u32, &'static str) {
@@ -45,8 +46,7 @@ impl Analyzer<'_> {
             _ => 'r',
         };
         if key.partParams.len() > MAX_COLUMNS {
-            let message = format!("cannot partition using more than {MAX_COLUMNS} columns");
-            return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
+            pg_bail!(TOO_MANY_COLUMNS, "cannot partition using more than {MAX_COLUMNS} columns");
         }
         if strategy == 'l' && key.partParams.len() > 1 {
             return Err(invalid("cannot use \"list\" partition strategy with more than one column"));
@@ -140,8 +140,7 @@ impl Analyzer<'_> {
                     .with_hint("Use the COLLATE clause to set the collation explicitly."))
             }
             (0, 1..) => {
-                let message = format!("collations are not supported by type {}", self.type_text(ty));
-                Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+                Err(pg_error!(DATATYPE_MISMATCH, "collations are not supported by type {}", self.type_text(ty)))
             }
             _ => Ok(()),
         }

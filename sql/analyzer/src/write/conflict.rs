@@ -3,6 +3,7 @@
 use pg::{
     Error, Result, SqlState,
     ast::{self, Node, OnConflictAction, SortByDir, SortByNulls},
+    pg_bail,
     tree::{ConflictClause, ConflictKey, Relation},
 };
 
@@ -75,8 +76,7 @@ impl Analyzer<'_> {
         let table = &target.table;
         let is_key = table.indexes.iter().any(|index| index.constraint != 0 && index.name == name);
         if !is_key && table.checks.iter().all(|(check, _)| check != name) {
-            let message = format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
-            return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
+            pg_bail!(UNDEFINED_OBJECT, "constraint \"{name}\" for table \"{}\" does not exist", table.name);
         }
         conflict.constraint = Some((name.to_owned(), table.oid));
         Ok(())

@@ -1,9 +1,10 @@
 //! MERGE. A WHEN clause sees only the sides of the join that have a row.
 
 use pg::{
-    Error, Result, SqlState,
+    Result,
     ast::{self, CmdType, MergeMatchKind, Node},
     catalog::RelationKind,
+    pg_bail, pg_error,
     tree::{MatchKind, MergeAction, MergeCommand, Modify, WriteKind},
 };
 
@@ -28,7 +29,7 @@ fn match_kind(clause: &ast::MergeWhenClause) -> MatchKind {
 impl Analyzer<'_> {
     pub(super) fn merge(&mut self, statement: &ast::MergeStmt) -> Result<Modify> {
         if statement.withClause.as_ref().is_some_and(|with| with.recursive) {
-            return Err(Error::new(SqlState::SYNTAX_ERROR, "WITH RECURSIVE is not supported for MERGE statement"));
+            pg_bail!(SYNTAX_ERROR, "WITH RECURSIVE is not supported for MERGE statement");
         }
         self.with_clause(statement.withClause.as_deref())?;
 
@@ -39,8 +40,7 @@ impl Analyzer<'_> {
         for (at, clause) in clauses.iter().enumerate() {
             if clauses[..at].iter().any(|earlier| earlier.condition.is_none() && earlier.matchKind == clause.matchKind)
             {
-                let message = "unreachable WHEN clause specified after unconditional WHEN clause";
-                return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+                pg_bail!(SYNTAX_ERROR, "unreachable WHEN clause specified after unconditional WHEN clause");
             }
         }
 
@@ -51,15 +51,13 @@ impl Analyzer<'_> {
             _ => None,
         };
         if let Some(kind) = unsupported {
-            let message = format!("cannot execute MERGE on relation \"{}\"", target.table.name);
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            return Err(pg_error!(FEATURE_NOT_SUPPORTED, "cannot execute MERGE on relation \"{}\"", target.table.name)
                 .with_detail(format!("This operation is not supported for {kind}.")));
         }
 
         self.analyze_from(&vec![statement.sourceRelation.clone()])?;
         if self.level().names.last().is_some_and(|source| source.name == target.item.name) {
-            let message = format!("name \"{}\" specified more than once", target.item.name);
-            return Err(Error::new(SqlState::DUPLICATE_ALIAS, message)
+            return Err(pg_error!(DUPLICATE_ALIAS, "name \"{}\" specified more than once", target.item.name)
                 .with_detail("The name is used both as MERGE target table and data source."));
         }
         self.expose(target.item.clone());

@@ -14,7 +14,7 @@ use pg::{
     Error, Result, SqlState, Value,
     ast::{self, List, Node},
     catalog::{Attribute, Relation as Table},
-    oid,
+    oid, pg_bail,
     tree::{Assignment, CurrentOf, Expr, ExprKind, FromItem, Modify, Query, SubLink, SubLinkKind, Var, WriteKind},
 };
 
@@ -88,8 +88,7 @@ impl Analyzer<'_> {
         let is_named =
             |(transition, _): &&(String, u32)| name.schemaname.is_none() && name.relname.as_deref() == Some(transition);
         if let Some((transition, _)) = self.source.transition_tables.iter().find(is_named) {
-            let message = format!("relation \"{transition}\" cannot be the target of a modifying statement");
-            return Err(pg::Error::new(pg::SqlState::FEATURE_NOT_SUPPORTED, message));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "relation \"{transition}\" cannot be the target of a modifying statement");
         }
 
         let table = self.open_table(name)?;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use pg::{
     CallScope, Error, Result, SqlState, TransitionRows,
     ast::{InsertStmt, Node, RangeVar, SelectStmt},
-    oid,
+    oid, pg_bail,
     tree::{self, CastForm, Column, CteRef, Expr, ExprKind, FromItem, PastTable, Query, Relation, Target, Var},
 };
 
@@ -162,8 +162,7 @@ impl<'a> Analyzer<'a> {
             oids.extend(part.relations.iter().filter(|_| part.modify.is_none()).map(|relation| relation.oid));
         });
         if oids.into_iter().filter_map(|oid| self.catalog.relation(oid)).any(|table| names.contains(&&*table.name)) {
-            let message = "a WITH query of the past in ON CONFLICT or RETURNING is not supported";
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "a WITH query of the past in ON CONFLICT or RETURNING is not supported");
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use analyzer::ddl::RoleName;
 
 use crate::{
     CatalogSnapshot, Roles,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     role::acl::PUBLIC,
     snapshot::SessionRoles,
 };
@@ -31,5 +31,5 @@ pub fn resolve_grantee(catalog: &CatalogSnapshot, name: &RoleName) -> SqlResult<
 
 /// Builds the error for a role that does not exist (42704).
 pub fn missing(name: &str) -> SqlError {
-    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
+    sql_error!(UNDEFINED_OBJECT, "role \"{name}\" does not exist")
 }

@@ -8,7 +8,7 @@ use super::Class;
 use crate::{
     CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
     descriptor::TEMPORARY,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     name::PG_CATALOG,
     oids,
     role::{
@@ -118,7 +118,7 @@ impl Securable {
     /// Looks up a language by name. Fails with 42704 if it does not exist.
     pub fn language(name: &str) -> SqlResult<Self> {
         let language = LANGUAGES.iter().find(|(_, candidate)| *candidate == name);
-        let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("language \"{name}\" does not exist"));
+        let missing = || sql_error!(UNDEFINED_OBJECT, "language \"{name}\" does not exist");
         language.map(|(oid, name)| Securable::new(Class::Language, *oid, None, name)).ok_or_else(missing)
     }
 

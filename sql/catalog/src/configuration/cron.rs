@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 use pg::{Zone, settings::parse_bool};
 
 use super::{invalid_value_error, time_zone};
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlError, SqlResult, SqlState, sql_bail};
 
 /// The values of `cron.max_running_jobs`.
 const RUNNING_JOBS: RangeInclusive<i32> = 0..=1000;
@@ -90,8 +90,7 @@ fn parse_job_count(text: &str) -> SqlResult<usize> {
     let count: i32 = text.trim().parse().map_err(|_| invalid_value_error(name, text))?;
     if !RUNNING_JOBS.contains(&count) {
         let range = format!("{} .. {}", RUNNING_JOBS.start(), RUNNING_JOBS.end());
-        let message = format!("{count} is outside the valid range for parameter \"{name}\" ({range})");
-        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        sql_bail!(INVALID_PARAMETER_VALUE, "{count} is outside the valid range for parameter \"{name}\" ({range})");
     }
     Ok(count as usize)
 }

@@ -45,7 +45,7 @@ use self::{
     tenant::TenantSettings,
 };
 pub use self::{change::ConfigurationChange, stored::AdviceStash};
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlError, SqlResult, sql_error};
 
 /// What a name in ALTER SYSTEM stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -286,7 +286,7 @@ fn parse_setting(setting: Setting, text: &str) -> SqlResult<u64> {
 }
 
 fn invalid_value_error(name: &str, text: &str) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\": \"{text}\""))
+    sql_error!(INVALID_PARAMETER_VALUE, "invalid value for parameter \"{name}\": \"{text}\"")
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proto::placement::{LabelSelector, PlacementPolicy};
 
 use super::invalid_value_error;
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlResult, sql_error};
 
 /// The names of the replica placement parameters. A table stores each one in an annotation, under the name's position in
 /// this array.
@@ -30,7 +30,7 @@ pub fn assign(policy: &mut PlacementPolicy, name: &str, value: &str) -> SqlResul
         }
         CONSTRAINTS => select(&mut policy.constraints),
         "leader_preference" => select(&mut policy.leader_preference),
-        _ => Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized parameter \"{name}\""))),
+        _ => Err(sql_error!(INVALID_PARAMETER_VALUE, "unrecognized parameter \"{name}\"")),
     }
 }
 

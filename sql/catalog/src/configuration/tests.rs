@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use super::{audit::AuditClass, *};
+use crate::error::SqlState;
 
 fn with(configuration: &Configuration, parameters: &[(&str, &str)]) -> Arc<Configuration> {
     let set = |so_far: Configuration, (name, text): &(&str, &str)| so_far.with_parameter(name, Some(*text)).unwrap();

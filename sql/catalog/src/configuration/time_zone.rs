@@ -9,7 +9,7 @@
 
 use pg::Zone;
 
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlResult, sql_error};
 
 const SECONDS_PER_HOUR: i64 = 3600;
 
@@ -26,12 +26,8 @@ pub fn canonical_name(value: &str, role: &str) -> SqlResult<String> {
         },
     };
 
-    zone.map(|zone| zone.name().to_owned()).ok_or_else(|| {
-        SqlError::new(
-            SqlState::INVALID_PARAMETER_VALUE,
-            format!("invalid value for parameter \"TimeZone\": \"{value}\""),
-        )
-    })
+    zone.map(|zone| zone.name().to_owned())
+        .ok_or_else(|| sql_error!(INVALID_PARAMETER_VALUE, "invalid value for parameter \"TimeZone\": \"{value}\""))
 }
 
 /// Returns the zone that is `seconds` east of UTC, named like PostgreSQL's `pg_tzset_offset` does.
@@ -53,6 +49,7 @@ fn zone_east_of_utc(seconds: i64, role: &str) -> Option<Zone> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::SqlState;
 
     #[test]
     fn zones_are_kept_as_postgresql_keeps_them() {

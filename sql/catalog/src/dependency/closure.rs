@@ -11,7 +11,7 @@ use pg::{
 use super::Graph;
 use crate::{
     Address, CatalogSnapshot,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_error},
 };
 
 /// The maximum number of dependents listed in a message, as in PostgreSQL.
@@ -152,11 +152,8 @@ impl<'a> DropClosure<'a> {
 
     fn required_by_owner_error(&self, part: Address, owner: Address) -> SqlError {
         let [part, owner] = [part, owner].map(|address| self.graph.catalog.described(address));
-        SqlError::new(
-            SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-            format!("cannot drop {part} because {owner} requires it"),
-        )
-        .with_hint(format!("You can drop {owner} instead."))
+        sql_error!(DEPENDENT_OBJECTS_STILL_EXIST, "cannot drop {part} because {owner} requires it")
+            .with_hint(format!("You can drop {owner} instead."))
     }
 
     /// Returns the DROP's "drop cascades to" notice, or `None` if no other objects depend on the dropped ones. If some

@@ -12,7 +12,7 @@ use prost::Message;
 
 use crate::{
     descriptor::TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
     name::quoted,
 };
 
@@ -186,7 +186,7 @@ impl From<&ForeignKeyDescriptor> for ForeignKeyRecord {
 impl ForeignKeyRecord {
     /// Decodes the record for a table with `columns` columns. Fails with XX001 if the record is corrupt.
     pub(crate) fn into_descriptor(self, columns: usize) -> SqlResult<ForeignKeyDescriptor> {
-        let corrupt = || SqlError::new(SqlState::DATA_CORRUPTED, "a foreign key's descriptor does not decode");
+        let corrupt = || sql_error!(DATA_CORRUPTED, "a foreign key's descriptor does not decode");
         let unknown = self.columns.iter().any(|at| *at as usize >= columns);
         if self.columns.is_empty() || self.columns.len() != self.referenced.len() || unknown {
             return Err(corrupt());

@@ -26,7 +26,7 @@ use crate::{
         foreign_key::{Deferral, ForeignKeyDescriptor},
         relationships::TableRelationships,
     },
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
     name::quoted,
     types::ColumnType,
 };
@@ -453,10 +453,7 @@ impl TableDescriptor {
     /// Returns the position of the visible column with this name. Fails with 42703 if there is none.
     pub fn place_of(&self, name: &str) -> SqlResult<usize> {
         self.position(name).filter(|at| !self.columns[*at].hidden).ok_or_else(|| {
-            SqlError::new(
-                SqlState::UNDEFINED_COLUMN,
-                format!("column \"{name}\" of relation \"{}\" does not exist", self.name),
-            )
+            sql_error!(UNDEFINED_COLUMN, "column \"{name}\" of relation \"{}\" does not exist", self.name)
         })
     }
     /// The columns `*` stands for, with their positions.

@@ -20,7 +20,7 @@ use crate::{
         parts::{PartOids, TablePart},
     },
     envelope::corruption_error,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
 };
 
 /// A table's annotations, keyed by their kind and the part of the table (column, index, check) that they apply to.
@@ -117,8 +117,7 @@ impl TableDescriptor {
         if self.family.materialized != Some(false) {
             return Ok(());
         }
-        let message = format!("materialized view \"{}\" has not been populated", self.name);
-        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        Err(sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "materialized view \"{}\" has not been populated", self.name)
             .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
     }
 }

@@ -7,7 +7,7 @@ use pg::{
 
 use crate::{
     CatalogSnapshot, Object,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     name::{PG_CATALOG, RelationName},
 };
 
@@ -135,6 +135,5 @@ impl CatalogSnapshot {
 
 fn undefined_class_error(method: &str, class: &RelationName) -> SqlError {
     let name = class.schema.iter().chain([&class.name]).map(String::as_str).collect::<Vec<_>>().join(".");
-    let message = format!("operator class \"{name}\" does not exist for access method \"{method}\"");
-    SqlError::new(SqlState::UNDEFINED_OBJECT, message)
+    sql_error!(UNDEFINED_OBJECT, "operator class \"{name}\" does not exist for access method \"{method}\"")
 }

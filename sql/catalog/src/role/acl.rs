@@ -5,7 +5,7 @@
 
 use prost::Message;
 
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlError, SqlResult, SqlState, sql_error};
 
 /// A set of privileges, one bit each.
 pub type Privileges = u32;
@@ -214,7 +214,7 @@ impl Acl {
                 self.items.iter().filter(|item| item.grantor == revoked.grantee && item.privileges & lost != 0);
             next.extend(dependent.map(|item| AclItem { privileges: lost, options: lost, ..*item }));
             if !cascade && !next.is_empty() {
-                return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
+                return Err(sql_error!(DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
                     .with_hint("Use CASCADE to revoke them too."));
             }
         }

@@ -7,7 +7,7 @@ use proto::Timestamp;
 use crate::{
     CatalogSnapshot, RelationId,
     database::{BranchOrigin, Database, FIRST, LAST_PERMANENT_STORAGE_ID, TEMPLATE0, TEMPLATE1},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
     shared_map::SharedMap,
 };
 
@@ -70,7 +70,7 @@ impl Databases {
 impl CatalogSnapshot {
     /// Looks up a database by name. Fails with 3D000 if it does not exist.
     pub fn database(&self, name: &str) -> SqlResult<Database> {
-        let missing = || SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"));
+        let missing = || sql_error!(INVALID_CATALOG_NAME, "database \"{name}\" does not exist");
         let id = self.cluster.databases.ids_by_name.get(name);
         id.and_then(|id| self.database_by_id(*id)).cloned().ok_or_else(missing)
     }

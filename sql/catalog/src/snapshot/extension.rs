@@ -5,7 +5,7 @@ use pg::{ObjectKind, extensions::pg_cron};
 
 use crate::{
     CatalogSnapshot, Object,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_bail},
     object::properties::ScriptExtension,
 };
 
@@ -25,7 +25,7 @@ impl CatalogSnapshot {
     /// Fails with 0A000 within an extension's script. `tag` is that of CREATE EXTENSION or ALTER EXTENSION.
     pub fn check_not_in_script(&self, tag: &str) -> SqlResult<()> {
         if self.running_extension().is_some() {
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("nested {tag} is not supported")));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "nested {tag} is not supported");
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::directory::DirectoryKey;
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     table_locks::Mode,
 };
 
@@ -68,8 +68,7 @@ impl CatalogSnapshot {
     /// Fails with 0A000 for a temporary table of another session. `action` is the verb of the message, as in "alter".
     pub fn check_not_other_temporary(&self, table: &TableDescriptor, action: &str) -> SqlResult<()> {
         if self.is_other_temporary(table) {
-            let message = format!("cannot {action} temporary tables of other sessions");
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "cannot {action} temporary tables of other sessions");
         }
         Ok(())
     }

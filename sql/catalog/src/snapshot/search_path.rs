@@ -6,7 +6,7 @@ use super::CatalogSnapshot;
 use crate::{
     database::FIRST,
     descriptor::Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     name::{PUBLIC_SCHEMA, RelationName},
     role::POSTGRES_OID,
     sequence::Sequence,
@@ -127,29 +127,24 @@ impl CatalogSnapshot {
     /// Returns the schema in which to create a new relation. Fails with 3F000 if the schema does not exist, and with
     /// 42501 for a system schema.
     pub fn creation_schema(&self, name: &RelationName, temporary: bool) -> SqlResult<String> {
-        let missing =
-            |schema: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"));
-        let denied = |schema: &str| {
-            SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}"))
-        };
+        let missing = |schema: &str| sql_error!(INVALID_SCHEMA_NAME, "schema \"{schema}\" does not exist");
+        let denied = |schema: &str| sql_error!(INSUFFICIENT_PRIVILEGE, "permission denied for schema {schema}");
 
         match name.schema.as_deref() {
             None | Some("pg_temp") if temporary => Ok(self.name_context.temporary.to_string()),
             None if self.name_context.begins_with_temporary => Ok(self.name_context.temporary.to_string()),
             Some(explicit_schema) if explicit_schema == &*self.name_context.temporary => Ok(explicit_schema.to_owned()),
-            Some(_) if temporary => Err(SqlError::new(
-                SqlState::INVALID_TABLE_DEFINITION,
-                "cannot create temporary relation in non-temporary schema",
-            )),
+            Some(_) if temporary => {
+                Err(sql_error!(INVALID_TABLE_DEFINITION, "cannot create temporary relation in non-temporary schema"))
+            }
             None => match self.name_context.path.first() {
                 Some(first) if first == crate::name::INFORMATION_SCHEMA => Err(denied(first)),
                 Some(first) => Ok(first.clone()),
-                None => Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in")),
+                None => Err(sql_error!(INVALID_SCHEMA_NAME, "no schema has been selected to create in")),
             },
             Some("pg_temp") => Ok(self.name_context.temporary.to_string()),
             Some(system @ ("pg_catalog" | "pg_toast")) => {
-                let message = format!("permission denied to create \"{system}.{}\"", name.name);
-                Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+                Err(sql_error!(INSUFFICIENT_PRIVILEGE, "permission denied to create \"{system}.{}\"", name.name)
                     .with_detail("System catalog modifications are currently disallowed."))
             }
             Some(system @ ("information_schema" | "flaredb")) => Err(denied(system)),
@@ -202,7 +197,7 @@ impl CatalogSnapshot {
 
         let is_taken = |schema: &str| self.has_relation(schema, name);
         if schema.map_or_else(|| self.name_context.schemas().any(is_taken), is_taken) {
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")));
+            sql_bail!(WRONG_OBJECT_TYPE, "\"{name}\" is not a sequence");
         }
         Err(SqlError::undefined_table(&schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"))))
     }

@@ -20,7 +20,7 @@ use proto::keyspace::FIRST_USER_TABLE;
 use super::{COUNTER_ATTEMPTS, NEXT_ID, commit, next_id, set_counter, storage_ids};
 use crate::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
 };
 
 /// The counter values that a gateway reserves in advance. The number doubles while no other gateway reserves any.
@@ -119,7 +119,7 @@ impl OidAllocator {
             let start = if values.start == block.remaining.end { block.remaining.start } else { values.start };
             block.remaining = start..values.end;
         }
-        Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the database's oids are used up"))
+        Err(sql_error!(PROGRAM_LIMIT_EXCEEDED, "the database's oids are used up"))
     }
 }
 

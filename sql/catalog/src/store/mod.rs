@@ -73,7 +73,7 @@ use crate::{
     database::Database,
     descriptor::record,
     envelope::versioned,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     role::records::RoleKey,
     table_locks::{
         self,
@@ -198,7 +198,7 @@ pub fn name_key(database: u32, schema: &str, name: &str) -> Bytes {
 
 /// Builds the error for a corrupt catalog (XX001).
 pub fn corrupt(description: &str) -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, format!("the system catalog is damaged: {description}"))
+    sql_error!(DATA_CORRUPTED, "the system catalog is damaged: {description}")
 }
 
 /// Converts the bytes of a stored number to an array. Fails with XX001, naming `description`, if their length is not
@@ -265,11 +265,8 @@ pub async fn bootstrap(client: &Client, counters: ids::InitialCounters, locale: 
 /// Returns the value of the oid counter. Fails with 55000 while a backup is being restored.
 pub async fn next_id(txn: &Txn) -> SqlResult<u64> {
     match counter(txn, NEXT_ID).await?.ok_or_else(|| corrupt("no id counter"))? {
-        RESTORING => Err(SqlError::new(
-            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-            "a restore into this cluster has not finished",
-        )
-        .with_hint("Wait for flaredb restore, or run it again.")),
+        RESTORING => Err(sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "a restore into this cluster has not finished")
+            .with_hint("Wait for flaredb restore, or run it again.")),
         next => Ok(next),
     }
 }

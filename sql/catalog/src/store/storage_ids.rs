@@ -9,7 +9,7 @@ use kv::{Client, Txn};
 use parking_lot::Mutex;
 
 use super::{COUNTER_ATTEMPTS, NEXT_STORAGE_ID, commit, corrupt, counter, next_id, set_counter, temporary_storage};
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlError, SqlResult, sql_bail};
 
 /// A gateway reserves one id in advance for every `AHEAD_DIVISOR` ids that it has used. So the first tables of a new
 /// cluster get consecutive ids, for which its regions are split beforehand.
@@ -60,7 +60,7 @@ async fn allocate(client: &Client, count: u64) -> SqlResult<u64> {
         next_id(&txn).await?;
         let first = next(&txn).await?;
         let Some(end) = first.checked_add(count).filter(|end| *end <= temporary_storage::FIRST_STORAGE_ID) else {
-            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the cluster's storage ids are used up"));
+            sql_bail!(PROGRAM_LIMIT_EXCEEDED, "the cluster's storage ids are used up");
         };
 
         set_counter(&txn, NEXT_STORAGE_ID, end)?;

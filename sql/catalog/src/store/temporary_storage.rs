@@ -15,7 +15,7 @@ use proto::{
 
 use crate::{
     database::LAST_PERMANENT_STORAGE_ID,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     store::{self, garbage, garbage::Garbage},
 };
 
@@ -74,7 +74,7 @@ async fn draw_block_number(txn: &Txn) -> SqlResult<u64> {
     // using the ids of its original.
     let number = (last_number + 1).max(txn.start_ts().physical_ms() / 1000);
     if number >= BLOCK_COUNT {
-        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the storage ids of temporary tables are used up"));
+        sql_bail!(PROGRAM_LIMIT_EXCEEDED, "the storage ids of temporary tables are used up");
     }
 
     txn.put(key, number.to_be_bytes().to_vec())?;

@@ -20,7 +20,7 @@ pub use self::{
 };
 use crate::{
     RelationId,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
 };
 
 /// Reads the holders of all strong table locks.
@@ -49,5 +49,5 @@ pub fn put(txn: &Txn, table: RelationId, holders: &[Holder]) -> SqlResult<()> {
 
 /// Builds the error for a stored table lock record that cannot be decoded (XX001).
 fn corrupt_record_error() -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, "the record of a table's lock is damaged")
+    sql_error!(DATA_CORRUPTED, "the record of a table's lock is damaged")
 }

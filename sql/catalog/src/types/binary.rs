@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{ColumnType, Datum, Decimal, FormatSettings, PgType, datetime, opaque, text};
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlError, SqlResult, SqlState, sql_error};
 
 /// The binary format of numeric uses base-10,000 digits.
 const NUMERIC_BASE: i128 = 10_000;
@@ -62,7 +62,7 @@ pub fn receive_in_session(bytes: &Bytes, column_type: ColumnType, settings: &For
 }
 
 fn out_of_range() -> SqlError {
-    SqlError::new(SqlState::DATETIME_FIELD_OVERFLOW, "date/time value out of range")
+    sql_error!(DATETIME_FIELD_OVERFLOW, "date/time value out of range")
 }
 
 fn receive_micros(bytes: &[u8]) -> SqlResult<i64> {

@@ -32,7 +32,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlResult, sql_bail, sql_error};
 
 /// The wire format of a value, which the Bind message selects per column.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Format {
         match code {
             0 => Ok(Format::Text),
             1 => Ok(Format::Binary),
-            other => Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unsupported format code: {other}"))),
+            other => Err(sql_error!(INVALID_PARAMETER_VALUE, "unsupported format code: {other}")),
         }
     }
     /// Returns the format code of the wire protocol: 0 for text, 1 for binary.
@@ -378,34 +378,22 @@ impl ColumnType {
     pub fn characters(pg_type: PgType, n: u64) -> SqlResult<Self> {
         let name = if pg_type == PgType::Varchar { "varchar" } else { "char" };
         if n == 0 {
-            return Err(SqlError::new(
-                SqlState::INVALID_PARAMETER_VALUE,
-                format!("length for type {name} must be at least 1"),
-            ));
+            sql_bail!(INVALID_PARAMETER_VALUE, "length for type {name} must be at least 1");
         }
 
         match u32::try_from(n).ok().filter(|n| *n <= MAX_CHARACTERS) {
             Some(n) => Ok(ColumnType { pg_type, type_mod: n as i32 + TYPE_MOD_HEADER }),
-            None => Err(SqlError::new(
-                SqlState::INVALID_PARAMETER_VALUE,
-                format!("length for type {name} cannot exceed {MAX_CHARACTERS}"),
-            )),
+            None => Err(sql_error!(INVALID_PARAMETER_VALUE, "length for type {name} cannot exceed {MAX_CHARACTERS}")),
         }
     }
     /// Creates the type `numeric(precision, scale)`. Fails with 22023 unless the precision is from 1 to 1000, and the
     /// scale from −1000 to 1000.
     pub fn numeric(precision: u64, scale: i64) -> SqlResult<Self> {
         if precision == 0 || precision > 1000 {
-            return Err(SqlError::new(
-                SqlState::INVALID_PARAMETER_VALUE,
-                format!("NUMERIC precision {precision} must be between 1 and 1000"),
-            ));
+            sql_bail!(INVALID_PARAMETER_VALUE, "NUMERIC precision {precision} must be between 1 and 1000");
         }
         if !(-1000..=1000).contains(&scale) {
-            return Err(SqlError::new(
-                SqlState::INVALID_PARAMETER_VALUE,
-                format!("NUMERIC scale {scale} must be between -1000 and 1000"),
-            ));
+            sql_bail!(INVALID_PARAMETER_VALUE, "NUMERIC scale {scale} must be between -1000 and 1000");
         }
 
         Ok(ColumnType {
@@ -554,6 +542,7 @@ impl Default for FormatSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::SqlState;
 
     #[test]
     fn the_table_is_in_the_order_of_the_enum() {

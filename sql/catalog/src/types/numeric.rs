@@ -7,7 +7,7 @@
 
 use std::cmp::Ordering;
 
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlError, SqlResult, sql_error};
 
 /// The maximum number of digits.
 pub const MAX_PRECISION: u8 = 38;
@@ -102,7 +102,7 @@ impl Decimal {
     /// Rounds the value to `numeric(precision, scale)`. Fails with 22003 if it does not fit.
     pub fn fit(&self, precision: u8, scale: u8) -> SqlResult<Self> {
         let too_big = || {
-            SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow").with_detail(format!(
+            sql_error!(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow").with_detail(format!(
                 "A field with precision {precision}, scale {scale} must round to an absolute value less than {}{}.",
                 if precision == scale { "1" } else { "10^" },
                 if precision == scale { String::new() } else { (precision - scale).to_string() },
@@ -220,6 +220,7 @@ impl Ord for Decimal {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::SqlState;
 
     fn d(text: &str) -> Decimal {
         Decimal::parse(text).unwrap()

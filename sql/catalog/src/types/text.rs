@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use super::{ColumnType, Datum, Decimal, FormatSettings, PgType, Text, binary, iso_time, opaque, values};
-use crate::error::{SqlError, SqlResult, SqlState};
+use crate::error::{SqlResult, SqlState, sql_bail, sql_error};
 
 /// Longest identifier, in bytes.
 pub const MAX_NAME_BYTES: usize = 63;
@@ -35,10 +35,7 @@ pub fn parse(text: &Bytes, column_type: ColumnType, settings: &FormatSettings) -
 pub fn checked_text(bytes: &Bytes) -> SqlResult<Text> {
     let refuse = |at: usize, len: usize| {
         let texts: Vec<String> = bytes[at..(at + len).min(bytes.len())].iter().map(|b| format!("0x{b:02x}")).collect();
-        SqlError::new(
-            SqlState::CHARACTER_NOT_IN_REPERTOIRE,
-            format!("invalid byte sequence for encoding \"UTF8\": {}", texts.join(" ")),
-        )
+        sql_error!(CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\": {}", texts.join(" "))
     };
 
     let text = Text::from_utf8(bytes.clone()).map_err(|e| refuse(e.valid_up_to(), e.error_len().unwrap_or(4)))?;
@@ -93,10 +90,7 @@ pub(super) fn fit_characters(text: Text, n: usize, column_type: &ColumnType) -> 
         None => str.len(),
         Some((end, _)) if str[end..].bytes().all(|b| b == b' ') => end,
         Some(_) => {
-            return Err(SqlError::new(
-                SqlState::STRING_DATA_RIGHT_TRUNCATION,
-                format!("value too long for type {}", column_type.sql_name()),
-            ));
+            sql_bail!(STRING_DATA_RIGHT_TRUNCATION, "value too long for type {}", column_type.sql_name());
         }
     };
 

@@ -15,7 +15,7 @@ use arrow::{
     datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Float32Type, Float64Type, i256},
     error::ArrowError,
 };
-use catalog::error::{SqlError, SqlState};
+use catalog::error::{SqlError, sql_error};
 use datafusion::{
     common::{Result, ScalarValue},
     logical_expr::{
@@ -174,9 +174,7 @@ fn to_sql_error(error: ArrowError, data_type: &DataType) -> SqlError {
 
 /// Applies `op` to floats. Raises PostgreSQL's errors (see its `float.h`) for overflow, underflow and division by zero.
 fn apply_to_floats(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<ArrayRef> {
-    let out_of_range = |way: &str| {
-        Err(external(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("value out of range: {way}"))))
-    };
+    let out_of_range = |way: &str| Err(external(sql_error!(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: {way}")));
 
     let l = floats(left);
     let r = floats(right);

@@ -8,7 +8,7 @@ use catalog::{
     CatalogSnapshot,
     access::denied,
     configuration::AdviceStash,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
 };
 use planner::advice::Advice;
 
@@ -33,15 +33,14 @@ pub(super) fn apply(
 
     match (change, stashes.iter().position(|stash| stash.name == name)) {
         (StashChange::Create, None) if name.is_empty() || name.len() > MAX_NAME_BYTES => {
-            let message = format!("the name of an advice stash has 1 to {MAX_NAME_BYTES} bytes");
-            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            sql_bail!(INVALID_PARAMETER_VALUE, "the name of an advice stash has 1 to {MAX_NAME_BYTES} bytes");
         }
         (StashChange::Create, None) => stashes.push(AdviceStash { name: name.to_owned(), ..AdviceStash::default() }),
         (StashChange::Create, Some(_)) => {
-            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("advice stash \"{name}\" already exists")));
+            sql_bail!(DUPLICATE_OBJECT, "advice stash \"{name}\" already exists");
         }
         (_, None) => {
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("advice stash \"{name}\" does not exist")));
+            sql_bail!(UNDEFINED_OBJECT, "advice stash \"{name}\" does not exist");
         }
         (StashChange::Drop, Some(at)) => _ = stashes.remove(at),
         (StashChange::Remove(query_id), Some(at)) => _ = stashes[at].advice.remove(query_id),

@@ -10,7 +10,7 @@ use catalog::{
     CatalogSnapshot,
     access::{Class, Securable, all_privileges, default_acl, denied, roles},
     cluster::{FLAREDB, names_own_view},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     large_object::Metadata,
     role::{
         acl::{self, Acl, AclItem, Grantors, HeldPrivileges, Privileges},
@@ -19,10 +19,6 @@ use catalog::{
 };
 
 use crate::PendingDdl;
-
-fn invalid_grant_error(message: impl Into<String>) -> SqlError {
-    SqlError::new(SqlState::INVALID_GRANT_OPERATION, message)
-}
 
 /// Resolves a name in a statement about objects of `class`. Fails with 42809 for a relation of another class.
 pub fn resolve(
@@ -39,10 +35,7 @@ pub fn resolve(
             securable if class == Class::Table || securable.class == class => securable,
             securable => {
                 let article = if class == Class::Index { "an" } else { "a" };
-                return Err(SqlError::new(
-                    SqlState::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not {article} {}", securable.name, class.noun()),
-                ));
+                sql_bail!(WRONG_OBJECT_TYPE, "\"{}\" is not {article} {}", securable.name, class.noun());
             }
         },
         ObjectName::Plain(name) if class == Class::Database => Securable::database(&catalog.database(name)?),
@@ -63,8 +56,7 @@ pub fn resolve(
             catalog.check_schema_usage(&securable)?;
             if class == Class::Aggregate && securable.class != class && !securable.is_builtin() {
                 let function = catalog.addresses_of(&securable)?.pop().map(|address| catalog.described(address));
-                let message = format!("{} is not an aggregate", function.unwrap_or_default());
-                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+                sql_bail!(WRONG_OBJECT_TYPE, "{} is not an aggregate", function.unwrap_or_default());
             }
             securable
         }
@@ -91,7 +83,7 @@ fn check_not_dependent_type(catalog: &CatalogSnapshot, class: Class, oid: u32) -
         Some(row) if row.multirange_of().is_some() => ("multirange", "range"),
         _ => return Ok(()),
     };
-    Err(invalid_grant_error(format!("cannot set privileges of {kind} types"))
+    Err(sql_error!(INVALID_GRANT_OPERATION, "cannot set privileges of {kind} types")
         .with_hint(format!("Set the privileges of the {other} type instead.")))
 }
 
@@ -118,10 +110,10 @@ impl RequestedPrivileges {
                 Class::Table if columns.is_empty() => (valid, "relation".to_owned()),
                 Class::Table => (acl::OF_COLUMNS, "column".to_owned()),
                 class if columns.is_empty() => (valid, class.noun()),
-                _ => return Err(invalid_grant_error("column privileges are only valid for relations")),
+                _ => sql_bail!(INVALID_GRANT_OPERATION, "column privileges are only valid for relations"),
             };
             if let Some(privilege) = privilege.filter(|privilege| privilege & !valid != 0) {
-                return Err(invalid_grant_error(format!("invalid privilege type {} for {noun}", acl::name(privilege))));
+                sql_bail!(INVALID_GRANT_OPERATION, "invalid privilege type {} for {noun}", acl::name(privilege));
             }
 
             if columns.is_empty() {
@@ -195,9 +187,7 @@ fn is_in_own_schema(class: Class, name: &ObjectName) -> bool {
 /// Fails with 0A000 if GRANTED BY names a role other than the current user.
 fn check_grantor(catalog: &CatalogSnapshot, change: &AclChange) -> SqlResult<()> {
     match change.grantor.as_ref().map(|grantor| roles::resolve(catalog, grantor)).transpose()? {
-        Some(oid) if oid != catalog.user() => {
-            Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "grantor must be current user"))
-        }
+        Some(oid) if oid != catalog.user() => Err(sql_error!(FEATURE_NOT_SUPPORTED, "grantor must be current user")),
         _ => Ok(()),
     }
 }
@@ -256,16 +246,16 @@ impl<'a> GrantExecution<'a> {
         let whole = requested.object_level.unwrap_or(all);
 
         match object.class {
-            Class::Index => return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))),
+            Class::Index => sql_bail!(WRONG_OBJECT_TYPE, "\"{name}\" is an index"),
             Class::Language if matches!(name.as_str(), "c" | "internal") => {
-                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("language \"{name}\" is not trusted"))
+                return Err(sql_error!(WRONG_OBJECT_TYPE, "language \"{name}\" is not trusted")
                     .with_detail("GRANT and REVOKE are not allowed on untrusted languages, because only superusers can use untrusted languages."));
             }
             _ if whole & !all == 0 => {}
             Class::Sequence => {
                 self.warn("0LP01", format!("sequence \"{name}\" only supports USAGE, SELECT, and UPDATE privileges"))
             }
-            _ => return Err(invalid_grant_error("invalid privilege type USAGE for table")),
+            _ => sql_bail!(INVALID_GRANT_OPERATION, "invalid privilege type USAGE for table"),
         }
 
         let before = protection.acl.clone().unwrap_or_else(|| default_acl(object.class, owner));
@@ -396,16 +386,16 @@ pub fn alter_defaults(
     let all = all_privileges(change.class);
     let privileges = RequestedPrivileges::parse(change, all)?;
     if !privileges.column_level.is_empty() {
-        return Err(invalid_grant_error("default privileges cannot be set for columns"));
+        sql_bail!(INVALID_GRANT_OPERATION, "default privileges cannot be set for columns");
     }
 
     let mut places = schemas.iter().map(|schema| catalog.securable_schema(schema)).collect::<SqlResult<Vec<_>>>()?;
     if places.is_empty() {
         places.push(catalog.own_database());
     } else if change.class == Class::Schema {
-        return Err(invalid_grant_error("cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS"));
+        sql_bail!(INVALID_GRANT_OPERATION, "cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS");
     } else if change.class == Class::LargeObject {
-        return Err(invalid_grant_error("cannot use IN SCHEMA clause when using GRANT/REVOKE ON LARGE OBJECTS"));
+        sql_bail!(INVALID_GRANT_OPERATION, "cannot use IN SCHEMA clause when using GRANT/REVOKE ON LARGE OBJECTS");
     }
 
     // Nothing can be created in the schema `flaredb`, and pg_dump fails at the defaults of a schema that it does not see.

@@ -7,7 +7,7 @@ use analyzer::ddl::{MembershipChange, MembershipOptions};
 use catalog::{
     CatalogSnapshot, Roles,
     access::{denied, roles},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     role::{DATABASE_OWNER, Membership, POSTGRES_OID},
 };
 
@@ -50,8 +50,7 @@ impl Administrator<'_> {
         for name in change.roles.iter().filter(|_| !members.is_empty()) {
             let role = roles::oid_of(roles, actor, name)?;
             if change.grants && role == DATABASE_OWNER {
-                let message = "role \"pg_database_owner\" cannot have explicit members";
-                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                sql_bail!(FEATURE_NOT_SUPPORTED, "role \"pg_database_owner\" cannot have explicit members");
             }
             let grantor = self.grantor(roles, role, named_grantor, change.grants)?;
             if change.options.admin == Some(true) {
@@ -102,10 +101,6 @@ impl Administrator<'_> {
     }
 }
 
-fn invalid_grant_error(message: impl Into<String>) -> SqlError {
-    SqlError::new(SqlState::INVALID_GRANT_OPERATION, message)
-}
-
 /// Fails with 0LP01 if `grantor` has the ADMIN option on `role` only through the `members` that it grants it to.
 fn check_not_granted_back(roles: &Roles, role: u32, grantor: u32, members: &[u32]) -> SqlResult<()> {
     if grantor == POSTGRES_OID {
@@ -119,7 +114,7 @@ fn check_not_granted_back(roles: &Roles, role: u32, grantor: u32, members: &[u32
     }
 
     if !rest.is_direct_admin(grantor, role) || members.contains(&POSTGRES_OID) {
-        return Err(invalid_grant_error("ADMIN option cannot be granted back to your own grantor"));
+        sql_bail!(INVALID_GRANT_OPERATION, "ADMIN option cannot be granted back to your own grantor");
     }
     Ok(())
 }
@@ -147,11 +142,10 @@ pub(super) fn grant(roles: &mut Roles, key: [u32; 3], options: MembershipOptions
     let [role, member, grantor] = key;
     let [role_name, member_name, grantor_name] = key.map(|oid| roles.name_of(oid));
     if member == DATABASE_OWNER {
-        let message = format!("role \"{member_name}\" cannot be a member of any role");
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "role \"{member_name}\" cannot be a member of any role");
     }
     if roles.reached(role, false).contains(&member) {
-        return Err(invalid_grant_error(format!("role \"{role_name}\" is a member of role \"{member_name}\"")));
+        sql_bail!(INVALID_GRANT_OPERATION, "role \"{role_name}\" is a member of role \"{member_name}\"");
     }
 
     let Some(before) = roles.membership(key) else {
@@ -185,7 +179,7 @@ fn revoke(roles: &mut Roles, key: [u32; 3], change: &MembershipChange) -> SqlRes
 
     let has_dependents = before.admin && revoke_dependents(roles, before.role, before.member);
     if has_dependents && !change.cascade {
-        return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
+        return Err(sql_error!(DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
             .with_hint("Use CASCADE to revoke them too."));
     }
     Ok(None)

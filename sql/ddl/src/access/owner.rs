@@ -9,7 +9,7 @@ use catalog::{
     CatalogSnapshot,
     access::{Class, Securable, denied},
     descriptor::TEMPORARY,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::quoted,
     role::{LAST_SYSTEM_OID, POSTGRES_OID, acl, protection::Protection},
 };
@@ -56,8 +56,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             let acl = grant::first_acl(&now, object.class, object.schema.as_deref(), owner);
             pending.protect(&object, Protection { owner, acl, ..Protection::default() });
         } else if linked.is_some_and(|owner| owner != now.protection(&object).owner) {
-            let message = "sequence must have same owner as table it is linked to";
-            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "sequence must have same owner as table it is linked to");
         }
     }
 
@@ -155,11 +154,8 @@ pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult
         return Ok(Some(warning.with_hint("Change the ownership of the index's table, instead.")));
     }
     if let Some(table) = table_of_sequence(&catalog, object) {
-        return Err(SqlError::new(
-            SqlState::FEATURE_NOT_SUPPORTED,
-            format!("cannot change owner of sequence \"{name}\""),
-        )
-        .with_detail(format!("Sequence \"{name}\" is linked to table \"{}\".", table.name)));
+        return Err(sql_error!(FEATURE_NOT_SUPPORTED, "cannot change owner of sequence \"{name}\"")
+            .with_detail(format!("Sequence \"{name}\" is linked to table \"{}\".", table.name)));
     }
     if object.is_builtin() && object.class != Class::Database && object.oid != catalog::oids::PUBLIC_NAMESPACE {
         return Err(denied(format!("permission denied: \"{name}\" is a system catalog")));
@@ -224,11 +220,11 @@ pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<V
     }
     if role <= LAST_SYSTEM_OID {
         let action_text = if verb == "drop" { verb } else { "reassign ownership of" };
-        let message = format!(
+        sql_bail!(
+            DEPENDENT_OBJECTS_STILL_EXIST,
             "cannot {action_text} objects owned by role {} because they are required by the database system",
             catalog.roles().name_of(role)
         );
-        return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
     }
 
     let owned = catalog

@@ -9,7 +9,7 @@ use analyzer::ddl::policy::{PolicyAction, PolicyClauses, PolicyStatement};
 use catalog::{
     CatalogSnapshot, ObjectDescriptor, Table,
     access::{Class, Securable, denied, roles},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::{INFORMATION_SCHEMA, quoted},
     role::{
         acl::PUBLIC,
@@ -37,9 +37,7 @@ pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResul
     })?;
 
     let table = catalog.by_id(relation.oid).filter(|_| relation.class == Class::Table);
-    table
-        .cloned()
-        .ok_or_else(|| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", relation.name)))
+    table.cloned().ok_or_else(|| sql_error!(WRONG_OBJECT_TYPE, "\"{}\" is not a table", relation.name))
 }
 
 /// Returns the table locks of a statement: one on its table, and one on each relation that a new condition reads.
@@ -91,9 +89,7 @@ pub async fn run(
 
     let describe_policy = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
     let place = |name: &str| protection.policies.iter().position(|candidate| candidate.name == name);
-    let duplicate_error = |name: &str| {
-        Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} already exists", describe_policy(name))))
-    };
+    let duplicate_error = |name: &str| Err(sql_error!(DUPLICATE_OBJECT, "{} already exists", describe_policy(name)));
     let mut policy = match (action, place(name)) {
         (PolicyAction::Create { .. }, Some(_)) => return duplicate_error(name),
         (PolicyAction::Rename(to), _) if place(to).is_some() => return duplicate_error(to),
@@ -112,7 +108,7 @@ pub async fn run(
             return skipped(&format!("policy \"{name}\" for relation \"{}\" does not exist", table.name));
         }
         (_, None) => {
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("{} does not exist", describe_policy(name))));
+            sql_bail!(UNDEFINED_OBJECT, "{} does not exist", describe_policy(name));
         }
     };
 

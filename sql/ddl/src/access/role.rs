@@ -10,7 +10,7 @@ use catalog::{
         Securable, denied,
         roles::{missing, resolve, resolve_grantee},
     },
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     role::{LAST_SYSTEM_OID, NamespaceGrant, POSTGRES_OID, SettingDefault},
     types::{Datum, FormatSettings, PgType, Text, text},
 };
@@ -165,7 +165,7 @@ async fn may_keep_trust(gateway: &Gateway, catalog: &CatalogSnapshot, role: &Rol
 }
 
 fn lockout_error() -> SqlError {
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "no superuser could log in any more")
+    sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "no superuser could log in any more")
 }
 
 /// Grants the memberships of the new `role`: those of its creator, and those after IN ROLE, ROLE and
@@ -446,8 +446,7 @@ fn apply_options(
 
     if let Some(limit) = options.connection_limit {
         if limit < -1 {
-            let message = format!("invalid connection limit: {limit}");
-            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            sql_bail!(INVALID_PARAMETER_VALUE, "invalid connection limit: {limit}");
         }
         role.connection_limit = limit;
     }
@@ -512,7 +511,7 @@ fn rename(admin: Administrator<'_>, roles: &mut Roles, name: &str, to: &str) -> 
     let role = find_role(roles, name)?;
     if let Some(user) = session_usage(catalog, role.oid) {
         let user = if role.oid == catalog.searched().actor.session_user { "session user" } else { user };
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{user} cannot be renamed")));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "{user} cannot be renamed");
     }
 
     admin.check_controls(role.oid, "rename")?;
@@ -548,7 +547,7 @@ fn drop_role(
     };
 
     if let Some(user) = session_usage(catalog, oid) {
-        return Err(SqlError::new(SqlState::OBJECT_IN_USE, format!("{user} cannot be dropped")));
+        sql_bail!(OBJECT_IN_USE, "{user} cannot be dropped");
     }
     admin.check_controls(oid, "drop")?;
     if oid <= LAST_SYSTEM_OID {
@@ -585,15 +584,14 @@ fn find_role(roles: &Roles, name: &str) -> SqlResult<Role> {
 fn check_new_name(roles: &Roles, name: &str) -> SqlResult<()> {
     check_reserved(name, "Role names starting with \"pg_\" are reserved.")?;
     match roles.named(name) {
-        Some(_) => Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("role \"{name}\" already exists"))),
+        Some(_) => Err(sql_error!(DUPLICATE_OBJECT, "role \"{name}\" already exists")),
         None => Ok(()),
     }
 }
 
 fn check_reserved(name: &str, detail: &str) -> SqlResult<()> {
     if name.starts_with(RESERVED) {
-        let message = format!("role name \"{name}\" is reserved");
-        Err(SqlError::new(SqlState::RESERVED_NAME, message).with_detail(detail))
+        Err(sql_error!(RESERVED_NAME, "role name \"{name}\" is reserved").with_detail(detail))
     } else {
         Ok(())
     }

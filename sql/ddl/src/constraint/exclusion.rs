@@ -7,7 +7,7 @@ use analyzer::ddl::{Constraint, CreateIndex, TemporalKey};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     descriptor::{ExpressionIndex, MAX_KEY_COLUMNS},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     store,
     types::PgType,
 };
@@ -102,8 +102,7 @@ fn check_period_type(column: &str, pg_type: PgType) -> SqlResult<()> {
     if Period::accepts(pg_type.oid()) {
         return Ok(());
     }
-    let message = format!("column \"{column}\" in WITHOUT OVERLAPS is not a range or multirange type");
-    Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
+    Err(sql_error!(DATATYPE_MISMATCH, "column \"{column}\" in WITHOUT OVERLAPS is not a range or multirange type"))
 }
 
 /// Fails with 0A000 if rows of different partitions could violate an exclusion constraint of a partitioned table. So
@@ -152,15 +151,13 @@ fn check_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<()
         _ => return Ok(()),
     };
 
-    let message = format!("access method \"{method}\" does not support {refused}");
-    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+    Err(sql_error!(FEATURE_NOT_SUPPORTED, "access method \"{method}\" does not support {refused}"))
 }
 
 /// Fails with 42703 for an unknown column, with 0A000 for a system column, and with 54011 for too many columns.
 fn check_columns(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
     if create.keys.len() + create.included.len() > MAX_KEY_COLUMNS {
-        let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
-        return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+        sql_bail!(TOO_MANY_COLUMNS, "cannot use more than {MAX_KEY_COLUMNS} columns in an index");
     }
 
     let mut column_names =
@@ -168,11 +165,9 @@ fn check_columns(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()>
     match column_names.find(|name| table.place_of(name).is_err()) {
         None => Ok(()),
         Some("ctid" | "tableoid" | "xmin" | "xmax" | "cmin" | "cmax") => {
-            Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "index creation on system columns is not supported"))
+            Err(sql_error!(FEATURE_NOT_SUPPORTED, "index creation on system columns is not supported"))
         }
-        Some(name) => {
-            Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" named in key does not exist")))
-        }
+        Some(name) => Err(sql_error!(UNDEFINED_COLUMN, "column \"{name}\" named in key does not exist")),
     }
 }
 

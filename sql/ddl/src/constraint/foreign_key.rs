@@ -10,7 +10,7 @@ use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
     descriptor::{ExpressionIndex, MAX_KEY_COLUMNS, PRIMARY_INDEX},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     foreign_key::Action,
 };
 use gateway::Gateway;
@@ -46,8 +46,7 @@ pub fn described(
     let columns = column_positions(child, &clause.columns)?;
     let (referenced, index) = referenced_key(parent, clause)?;
     if columns.len() != referenced.len() {
-        let message = "number of referencing and referenced columns for foreign key disagree";
-        return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
+        sql_bail!(INVALID_FOREIGN_KEY, "number of referencing and referenced columns for foreign key disagree");
     }
 
     let name = choose_name(catalog, child, clause.name.as_ref(), &columns, taken_names)?;
@@ -86,8 +85,7 @@ fn referenced_key(parent: &TableDescriptor, clause: &ForeignKeyClause) -> SqlRes
     let invalid = |message: &str| Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
     for (event, action) in [("UPDATE", clause.on_update), ("DELETE", clause.on_delete)] {
         if clause.period && action != Action::NoAction {
-            let message = format!("unsupported ON {event} action for foreign key constraint using PERIOD");
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "unsupported ON {event} action for foreign key constraint using PERIOD");
         }
     }
 
@@ -101,8 +99,7 @@ fn referenced_key(parent: &TableDescriptor, clause: &ForeignKeyClause) -> SqlRes
         None if parent.primary_key.is_some() => return Ok((parent.key.clone(), PRIMARY_INDEX)),
         None if parent.has_primary_key() => return Err(deferrable_key_error(parent, "primary key")),
         None => {
-            let message = format!("there is no primary key for referenced table \"{}\"", parent.name);
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+            sql_bail!(UNDEFINED_OBJECT, "there is no primary key for referenced table \"{}\"", parent.name);
         }
     };
     if (1..referenced.len()).any(|at| referenced[..at].contains(&referenced[at])) {
@@ -185,8 +182,7 @@ pub(crate) fn derived_constraint_error(
     name: &str,
     (root, key): (&Table, &ForeignKeyDescriptor),
 ) -> SqlError {
-    let message = format!("cannot alter constraint \"{name}\" on relation \"{}\"", table.name);
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+    sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "cannot alter constraint \"{name}\" on relation \"{}\"", table.name)
         .with_detail(format!(
             "Constraint \"{name}\" is derived from constraint \"{}\" of relation \"{}\".",
             key.name, root.name
@@ -205,18 +201,16 @@ fn on_delete_set_columns(child: &TableDescriptor, clause: &ForeignKeyClause) -> 
 
 fn column_positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>> {
     if names.len() > MAX_KEY_COLUMNS {
-        let message = format!("cannot have more than {MAX_KEY_COLUMNS} keys in a foreign key");
-        return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+        sql_bail!(TOO_MANY_COLUMNS, "cannot have more than {MAX_KEY_COLUMNS} keys in a foreign key");
     }
     if names.iter().any(|name| crate::table::column::is_system(name)) {
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "system columns cannot be used in foreign keys"));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "system columns cannot be used in foreign keys");
     }
 
     let position = |name: &String| {
         let at = table.position(name).filter(|at| !table.columns[*at].hidden);
         at.ok_or_else(|| {
-            let message = format!("column \"{name}\" referenced in foreign key constraint does not exist");
-            SqlError::new(SqlState::UNDEFINED_COLUMN, message)
+            sql_error!(UNDEFINED_COLUMN, "column \"{name}\" referenced in foreign key constraint does not exist")
         })
     };
     names.iter().map(position).collect()
@@ -296,8 +290,7 @@ fn check_types(
         return Ok(());
     }
 
-    let message = format!("foreign key constraint \"{name}\" cannot be implemented");
-    Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!(
+    Err(sql_error!(DATATYPE_MISMATCH, "foreign key constraint \"{name}\" cannot be implemented").with_detail(format!(
         "Key columns \"{}\" of the referencing table and \"{}\" of the referenced table are of incompatible types: {} and {}.",
         child_column.name,
         other.name,

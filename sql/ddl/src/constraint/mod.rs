@@ -13,7 +13,7 @@ use analyzer::ddl::{CheckClause, Constraint, KeyClause};
 use catalog::{
     Table, TableDescriptor,
     descriptor::CheckDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     foreign_key::Deferral,
     store::{self, rows_of},
     types::FormatSettings,
@@ -125,19 +125,13 @@ async fn add_using_index(
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         _ if !table.has_index(old) => {
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("index \"{old}\" does not exist")));
+            sql_bail!(UNDEFINED_OBJECT, "index \"{old}\" does not exist");
         }
         _ if table.has_constraint(old) => {
-            return Err(SqlError::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                format!("index \"{old}\" is already associated with a constraint"),
-            ));
+            sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "index \"{old}\" is already associated with a constraint");
         }
         _ if table.index_id(old).is_some_and(|id| !table.is_valid_index(id)) => {
-            return Err(SqlError::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                format!("index \"{old}\" is not valid"),
-            ));
+            sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "index \"{old}\" is not valid");
         }
         Some(index) if !index.unique => return unfit(format!("\"{old}\" is not a unique index")),
         Some(index) if index.columns.iter().all(|column| !column.descending && !column.nulls_first) => index,
@@ -148,8 +142,7 @@ async fn add_using_index(
         return Err(store::duplicate_relation(&name));
     }
     if primary && !old_index.nulls_distinct {
-        let message = "primary keys cannot use NULLS NOT DISTINCT indexes";
-        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        sql_bail!(INVALID_TABLE_DEFINITION, "primary keys cannot use NULLS NOT DISTINCT indexes");
     }
 
     if !primary && deferral == Deferral::Never {
@@ -263,16 +256,12 @@ pub(crate) fn constraint_names(table: &TableDescriptor) -> Vec<String> {
 
 /// Returns error 42710 for the name of an existing constraint.
 pub(crate) fn duplicate_constraint_error(table: &TableDescriptor, name: &str) -> SqlError {
-    let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
-    SqlError::new(SqlState::DUPLICATE_OBJECT, message)
+    sql_error!(DUPLICATE_OBJECT, "constraint \"{name}\" for relation \"{}\" already exists", table.name)
 }
 
 /// Returns error 42704 for an unknown constraint.
 pub(crate) fn unknown_constraint_error(table: &TableDescriptor, name: &str) -> SqlError {
-    SqlError::new(
-        SqlState::UNDEFINED_OBJECT,
-        format!("constraint \"{name}\" of relation \"{}\" does not exist", table.name),
-    )
+    sql_error!(UNDEFINED_OBJECT, "constraint \"{name}\" of relation \"{}\" does not exist", table.name)
 }
 
 /// Runs VALIDATE CONSTRAINT. Writers already enforce the constraint, so they are not blocked.
@@ -290,10 +279,7 @@ pub async fn validate(
     if table.checks.iter().any(|check| check.name == name && !check.enforced)
         || table.foreign_keys.iter().any(|key| key.name == name && !key.enforced)
     {
-        return Err(SqlError::new(
-            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-            "cannot validate NOT ENFORCED constraint",
-        ));
+        sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "cannot validate NOT ENFORCED constraint");
     }
 
     let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {

@@ -9,7 +9,7 @@ use analyzer::ddl::{AlterAction, ColumnAction, ColumnDefinition, Constraint, Cre
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     annotation::AnnotationKind,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     indexes,
 };
 
@@ -92,10 +92,9 @@ pub(crate) fn merge_declared(
 
 fn unknown_column_error(table: &str, column: &str) -> SqlError {
     if is_system(column) {
-        let message = format!("cannot add not-null constraint on system column \"{column}\"");
-        return SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+        return sql_error!(FEATURE_NOT_SUPPORTED, "cannot add not-null constraint on system column \"{column}\"");
     }
-    SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{column}\" of relation \"{table}\" does not exist"))
+    sql_error!(UNDEFINED_COLUMN, "column \"{column}\" of relation \"{table}\" does not exist")
 }
 
 /// Records the name and NO INHERIT of a new constraint on the column at position `at`. One without a name gets it from
@@ -131,8 +130,7 @@ pub(crate) fn check_can_inherit(child: &TableDescriptor, parent: &TableDescripto
         let column = &parent.columns[inherited.at].name;
         let table = &child.name;
         let Some(child_constraint) = child.not_null_on(column) else {
-            let message = format!("column \"{column}\" in child table \"{table}\" must be marked NOT NULL");
-            return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+            sql_bail!(DATATYPE_MISMATCH, "column \"{column}\" in child table \"{table}\" must be marked NOT NULL");
         };
         if child_constraint.no_inherit || (child_constraint.not_valid && !inherited.not_valid) {
             let kind = if child_constraint.no_inherit { "non-inherited" } else { "NOT VALID" };
@@ -247,7 +245,7 @@ async fn add(
 
 /// Returns error 0A000 for NOT NULL NO INHERIT on a partitioned table.
 pub(crate) fn partitioned_no_inherit_error() -> SqlError {
-    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "not-null constraints on partitioned tables cannot be NO INHERIT")
+    sql_error!(FEATURE_NOT_SUPPORTED, "not-null constraints on partitioned tables cannot be NO INHERIT")
 }
 
 /// Adds a constraint to a column that has none, in one table.

@@ -13,7 +13,7 @@ use analyzer::ddl::{DatabaseStatement, RoleName};
 use catalog::{
     CatalogSnapshot, Database, Roles,
     access::{Securable, roles},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     role::protection::{Protection, SHARED},
 };
 use gateway::Gateway;
@@ -23,7 +23,7 @@ use super::PendingDdl;
 
 fn check_name_unused(catalog: &CatalogSnapshot, name: &str) -> SqlResult<()> {
     match catalog.database(name) {
-        Ok(_) => Err(SqlError::new(SqlState::DUPLICATE_DATABASE, format!("database \"{name}\" already exists"))),
+        Ok(_) => Err(sql_error!(DUPLICATE_DATABASE, "database \"{name}\" already exists")),
         Err(_) => Ok(()),
     }
 }
@@ -71,7 +71,7 @@ pub async fn run(
         DatabaseStatement::Rename { name, to } => rename(pending, name, to).map(|()| Vec::new()),
         DatabaseStatement::Drop { name, if_exists, .. } => match database_to_drop_or_rename(&pending.catalog, name) {
             Ok(database) if database.is_template => {
-                Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot drop a template database"))
+                Err(sql_error!(WRONG_OBJECT_TYPE, "cannot drop a template database"))
             }
             Ok(database) => {
                 let contents = gateway.catalog_for_drop(database.id).await?;
@@ -105,7 +105,7 @@ pub async fn run(
 
 fn rename(pending: &mut PendingDdl, name: &str, to: &str) -> SqlResult<()> {
     if pending.catalog.database(name)?.id == pending.catalog.searched().database {
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "current database cannot be renamed"));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "current database cannot be renamed");
     }
     let database = database_to_drop_or_rename(&pending.catalog, name)?;
     check_name_unused(&pending.catalog, to)?;
@@ -165,8 +165,7 @@ fn check_locale(template: &CatalogSnapshot, locale: &DatabaseLocale) -> SqlResul
 fn database_to_drop_or_rename(catalog: &CatalogSnapshot, name: &str) -> SqlResult<Database> {
     let database = catalog.database(name)?;
     if database.id == catalog.searched().database {
-        let message = "cannot drop the currently open database";
-        return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
+        sql_bail!(OBJECT_IN_USE, "cannot drop the currently open database");
     }
     if database.is_fixed() {
         return Err(SqlError::unsupported(format!("DROP or RENAME of the database {name}")));

@@ -21,7 +21,7 @@ use catalog::{
     binding::Clause,
     dependency::references::References,
     descriptor::{Exclusion, ExpressionIndex, IndexEntryKind, IndexExpression, KeyOrder},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
     name::{RelationName, quoted},
 };
 use gateway::Gateway;
@@ -61,12 +61,10 @@ pub(crate) fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> 
     let is_added = installed.flat_map(|extension| extension.methods).any(|(name, _)| *name == method);
 
     if !is_added && !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
-        let message = format!("access method \"{method}\" does not exist");
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        sql_bail!(UNDEFINED_OBJECT, "access method \"{method}\" does not exist");
     }
     if create.unique && method != "btree" {
-        let message = format!("access method \"{method}\" does not support unique indexes");
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "access method \"{method}\" does not support unique indexes");
     }
     Ok(method)
 }
@@ -144,7 +142,7 @@ fn build_descriptor(
         let text = match key.column() {
             Some(name) => {
                 if table.position(name).is_none_or(|at| table.columns[at].hidden) {
-                    return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
+                    sql_bail!(UNDEFINED_COLUMN, "column \"{name}\" does not exist");
                 }
                 index::push_name_part(&mut parts, name);
                 quoted(name)

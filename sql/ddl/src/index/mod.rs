@@ -32,7 +32,7 @@ use catalog::{
     changes::{CatalogChanges, ChangeBase},
     dependency::references::References,
     descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     foreign_key::Deferral,
     journal::Version,
     store,
@@ -109,8 +109,7 @@ fn plain_column_name(key: &IndexKey) -> SqlResult<String> {
 /// Returns the positions of the named key columns. `reason` is inserted into the message of error 42703.
 fn key_positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -> SqlResult<Vec<usize>> {
     if names.len() > MAX_KEY_COLUMNS {
-        let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
-        return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+        sql_bail!(TOO_MANY_COLUMNS, "cannot use more than {MAX_KEY_COLUMNS} columns in an index");
     }
 
     let mut positions = Vec::with_capacity(names.len());
@@ -131,8 +130,7 @@ fn key_positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -
 fn include_positions(names: &[String], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
     let position = |name: &String| {
         let at = columns.iter().position(|column| column.name == *name && !column.hidden);
-        let at =
-            at.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))?;
+        let at = at.ok_or_else(|| sql_error!(UNDEFINED_COLUMN, "column \"{name}\" does not exist"))?;
         crate::table::column::check_not_virtual(&columns[at], "indexes").map(|()| at)
     };
     names.iter().map(position).collect()
@@ -169,8 +167,7 @@ pub fn unique_index(
             return Err(store::duplicate_relation(&name));
         }
         Some(name) if table.has_constraint(&name) => {
-            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
-            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+            sql_bail!(DUPLICATE_OBJECT, "constraint \"{name}\" for relation \"{}\" already exists", table.name);
         }
         Some(name) => name,
         None => catalog.free_name(
@@ -232,8 +229,7 @@ pub async fn create(
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<Option<SqlError>> {
     if create.concurrently && !transaction.single {
-        let message = "CREATE INDEX CONCURRENTLY cannot run inside a transaction block";
-        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        sql_bail!(ACTIVE_SQL_TRANSACTION, "CREATE INDEX CONCURRENTLY cannot run inside a transaction block");
     }
 
     let table = pending.catalog.relation(&create.table)?.clone();
@@ -306,10 +302,7 @@ fn check_no_system_column(table: &TableDescriptor, create: &CreateIndex) -> SqlR
     for text in create.keys.iter().map(|key| &key.expr.text).chain(&create.predicate) {
         let columns = pg::binding::columns_of(text);
         if columns.iter().any(|name| SYSTEM_COLUMNS.contains(&name.as_str()) && table.position(name).is_none()) {
-            return Err(SqlError::new(
-                SqlState::FEATURE_NOT_SUPPORTED,
-                "index creation on system columns is not supported",
-            ));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "index creation on system columns is not supported");
         }
     }
     Ok(())
@@ -572,7 +565,7 @@ pub fn not_created(error: SqlError) -> SqlError {
     let schema = error.object.schema.clone();
     let table = error.object.table.clone();
 
-    let reworded = SqlError::new(SqlState::UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""))
+    let reworded = sql_error!(UNIQUE_VIOLATION, "could not create unique index \"{name}\"")
         .with_table(&schema.unwrap_or_default(), &table.unwrap_or_default())
         .with_constraint(&name);
     match &error.redaction {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
 };
 use pg::ObjectKind;
 use table::write::expression_indexes;
@@ -33,8 +33,7 @@ fn check_type_name(before: &CatalogSnapshot, catalog: &CatalogSnapshot, table: &
         return Ok(());
     }
 
-    let error =
-        |place: &str| SqlError::new(SqlState::DUPLICATE_OBJECT, format!("type \"{name}\" already exists{place}"));
+    let error = |place: &str| sql_error!(DUPLICATE_OBJECT, "type \"{name}\" already exists{place}");
     Err(match old {
         Some(old) if old.schema != table.schema => error(&format!(" in schema \"{}\"", table.schema)),
         Some(_) => error(""),

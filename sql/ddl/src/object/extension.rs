@@ -10,7 +10,7 @@ use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor,
     access::{Securable, all_privileges},
     descriptor::PUBLIC_SCHEMA,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     role::{acl, protection::Protection},
 };
 use gateway::Gateway;
@@ -60,7 +60,7 @@ pub(crate) fn find_installed(catalog: &CatalogSnapshot, name: &str) -> SqlResult
     if name == LANGUAGE {
         return Err(SqlError::unsupported(format!("a change of the extension {LANGUAGE}")));
     }
-    let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"));
+    let missing = || sql_error!(UNDEFINED_OBJECT, "extension \"{name}\" does not exist");
     let object = catalog.extension(name).cloned().ok_or_else(missing)?;
     Securable::object(&object).iter().try_for_each(|extension| catalog.check_owner(extension))?;
     Ok((object, pg::extensions::named(name)))
@@ -107,8 +107,7 @@ async fn create_required(
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<SqlError> {
     if !create.cascade {
-        let message = format!("required extension \"{required}\" is not installed");
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message)
+        return Err(sql_error!(UNDEFINED_OBJECT, "required extension \"{required}\" is not installed")
             .with_hint("Use CREATE EXTENSION ... CASCADE to install required extensions too."));
     }
 
@@ -146,8 +145,7 @@ async fn create(
     let schema = target_schema(&pending.catalog, create, session_snapshot)?;
     let Some(extension) = pg::extensions::named(name) else {
         let known_names: Vec<&str> = pg::extensions::ALL.iter().map(|extension| extension.name).collect();
-        let message = format!("extension \"{name}\" is not available");
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+        return Err(sql_error!(FEATURE_NOT_SUPPORTED, "extension \"{name}\" is not available")
             .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known_names.join(", ")))
             .with_hint("A superuser installs the files of others with flaredb.install_extension_file."));
     };
@@ -190,8 +188,7 @@ async fn update(
 ) -> SqlResult<Vec<SqlError>> {
     pending.catalog.check_not_in_script("ALTER EXTENSION")?;
     let (object, extension) = find_installed(&pending.catalog, name)?;
-    let unavailable =
-        || SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" is not available"));
+    let unavailable = || sql_error!(FEATURE_NOT_SUPPORTED, "extension \"{name}\" is not available");
     let extension = extension.ok_or_else(unavailable)?;
     check_version(extension, version)?;
 
@@ -264,14 +261,13 @@ fn check_may_move(
     let name = &extension.name;
     if extension.script_members().any(|id| id == target.oid) {
         let schema = &target.name;
-        let message = format!(
+        sql_bail!(
+            OBJECT_NOT_IN_PREREQUISITE_STATE,
             "cannot move extension \"{name}\" into schema \"{schema}\" because the extension contains the schema"
         );
-        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     }
 
-    let refusal =
-        || SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" does not support SET SCHEMA"));
+    let refusal = || sql_error!(FEATURE_NOT_SUPPORTED, "extension \"{name}\" does not support SET SCHEMA");
     let is_relocatable = builtin.is_some_and(Extension::is_relocatable)
         || extension.script_extension().is_some_and(|installed| installed.relocatable);
     if !is_relocatable {

@@ -11,7 +11,7 @@ use catalog::{
     access::{Class, Securable},
     dependency,
     descriptor::TEMPORARY,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     object::properties::{Member, Properties, ScriptExtension},
     oids,
     role::protection::Protection,
@@ -120,8 +120,7 @@ pub fn check_member_relation(pending: &PendingDdl, schema: &str, name: &str) -> 
 fn find_relation(catalog: &CatalogSnapshot, class: Class, name: &[Option<Node>]) -> SqlResult<Address> {
     let relation: Securable = catalog.securable_relation(&name_of(name))?;
     if relation.class != class {
-        let message = format!("\"{}\" is not a {}", relation.name, class.noun());
-        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+        sql_bail!(WRONG_OBJECT_TYPE, "\"{}\" is not a {}", relation.name, class.noun());
     }
     Ok(Address::relation(relation.oid))
 }

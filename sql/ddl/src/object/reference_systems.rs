@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, ObjectDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     object::properties::{Properties, ReferenceSystem},
     role::acl,
 };
@@ -26,7 +26,7 @@ const DEPENDENT_MEMBERS: [&str; 4] = ["geometry", "geography", "st_transform", "
 /// no room.
 pub(super) fn replace(pending: &mut PendingDdl, srid: Option<i32>, new: Option<&ReferenceSystem>) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, "extension \"postgis\" does not exist");
+    let missing = || sql_error!(UNDEFINED_OBJECT, "extension \"postgis\" does not exist");
     let object = catalog.extension(postgis::NAME).ok_or_else(missing)?;
     let old = object.script_extension().ok_or_else(missing)?;
 
@@ -77,7 +77,7 @@ enum ChangeKind {
 /// Fails with 42501 unless the user could have the same effect by statements on `spatial_ref_sys`, which is in `schema`.
 /// Anyone may call the trigger's function directly.
 fn check_privilege(catalog: &CatalogSnapshot, schema: &str, change_kind: ChangeKind) -> SqlResult<()> {
-    let missing = || SqlError::new(SqlState::UNDEFINED_TABLE, "relation \"spatial_ref_sys\" does not exist");
+    let missing = || sql_error!(UNDEFINED_TABLE, "relation \"spatial_ref_sys\" does not exist");
     let table = catalog.relations_named(schema, postgis::SYSTEMS_TABLE).find_map(|id| catalog.securable(id));
     let table = table.ok_or_else(missing)?;
 

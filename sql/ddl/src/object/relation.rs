@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
 };
 use pg::catalog::{Definition, Trigger};
 
@@ -42,8 +42,7 @@ fn check_partitions<'a>(
     let shared = catalog.shared();
     let has_namesake = |table: &&Table| shared.triggers(table.id).iter().any(|other| other.name == trigger.name);
     let Some(partition) = partitions.find(has_namesake).filter(|_| trigger.has(Trigger::ROW)) else { return Ok(()) };
-    let message = format!("trigger \"{}\" for relation \"{}\" already exists", trigger.name, partition.name);
-    Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
+    Err(sql_error!(DUPLICATE_OBJECT, "trigger \"{}\" for relation \"{}\" already exists", trigger.name, partition.name))
 }
 
 /// Checks that a table which has become a partition can inherit the triggers of its ancestors.

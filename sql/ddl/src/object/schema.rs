@@ -7,7 +7,7 @@ use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor, Table, TableDescriptor,
     dependency::tables_using,
     descriptor::TEMPORARY,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     name::RelationName,
     oids,
     role::acl,
@@ -38,9 +38,7 @@ pub(crate) fn of_moved_relation(
     name: &str,
     target: &str,
 ) -> SqlResult<String> {
-    let refusal = |place: &str| {
-        SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot move objects into or out of {place}"))
-    };
+    let refusal = |place: &str| sql_error!(FEATURE_NOT_SUPPORTED, "cannot move objects into or out of {place}");
     if target == toast::SCHEMA {
         return Err(refusal("TOAST schema"));
     }

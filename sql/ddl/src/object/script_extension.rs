@@ -11,7 +11,7 @@ use std::sync::Arc;
 use catalog::{
     ObjectDescriptor,
     access::denied,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     object::properties::{DumpedRelation, Properties, ReferenceSystem, ScriptExtension},
     snapshot::extension_files::{CONTROL_SUFFIX, ControlFile, SCRIPT_SUFFIX, SEPARATOR, normalized},
 };
@@ -111,14 +111,12 @@ fn check_file_name(name: &str) -> SqlResult<()> {
 
     let part_counts = if script.is_some() { 2..=3 } else { 1..=2 };
     if !parts.iter().all(is_valid) || !part_counts.contains(&parts.len()) {
-        return Err(SqlError::new(
-            SqlState::INVALID_PARAMETER_VALUE,
-            format!("invalid extension file name \"{name}\""),
-        )
-        .with_hint("The names are NAME.control, NAME--VERSION.control, NAME--VERSION.sql and NAME--OLD--NEW.sql."));
+        return Err(sql_error!(INVALID_PARAMETER_VALUE, "invalid extension file name \"{name}\"").with_hint(
+            "The names are NAME.control, NAME--VERSION.control, NAME--VERSION.sql and NAME--OLD--NEW.sql.",
+        ));
     }
     if available::is_builtin(parts[0]) {
-        return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("extension \"{}\" is built in", parts[0])));
+        sql_bail!(DUPLICATE_OBJECT, "extension \"{}\" is built in", parts[0]);
     }
     Ok(())
 }
@@ -168,7 +166,7 @@ fn dump_relation(pending: &mut PendingDdl, id: u32, condition: &str) -> SqlResul
         let message = "pg_extension_config_dump() can only be called from an SQL script executed by CREATE EXTENSION";
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     };
-    let missing = || SqlError::new(SqlState::UNDEFINED_TABLE, format!("OID {id} does not refer to a table"));
+    let missing = || sql_error!(UNDEFINED_TABLE, "OID {id} does not refer to a table");
     let relation = catalog.securable(id).ok_or_else(missing)?;
     check_member(pending, id, &relation.name)?;
 

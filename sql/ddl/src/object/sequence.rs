@@ -6,7 +6,7 @@ use analyzer::ddl::{AlterSequence, CreateSequence, SequenceOptions};
 use catalog::{
     CatalogSnapshot, Sequence, SequenceDescriptor,
     descriptor::TEMPORARY,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::RelationName,
     sequence::{Options, Owner},
     store,
@@ -90,15 +90,11 @@ pub fn described(
     })
 }
 
-fn invalid_option_error(message: String) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-}
-
 fn type_of(options: &SequenceOptions, catalog: &CatalogSnapshot) -> SqlResult<Option<PgType>> {
     match options.type_name.as_ref().map(|name| type_name::resolve(name, catalog)).transpose()? {
         None => Ok(None),
         Some(column_type) if column_type.pg_type.is_integer() => Ok(Some(column_type.pg_type)),
-        Some(_) => Err(invalid_option_error("sequence type must be smallint, integer, or bigint".into())),
+        Some(_) => Err(sql_error!(INVALID_PARAMETER_VALUE, "sequence type must be smallint, integer, or bigint")),
     }
 }
 
@@ -114,35 +110,31 @@ fn type_bounds(pg_type: PgType) -> (i64, i64) {
 fn check_options(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> {
     let Options { start, increment, min, max, cache, .. } = options;
     if increment == 0 {
-        return Err(invalid_option_error("INCREMENT must not be zero".into()));
+        sql_bail!(INVALID_PARAMETER_VALUE, "INCREMENT must not be zero");
     }
 
     let (low, high) = type_bounds(pg_type);
     for (name, value) in [("MAXVALUE", max), ("MINVALUE", min)] {
         if !(low..=high).contains(&value) {
             let type_name = pg_type.sql_name();
-            return Err(invalid_option_error(format!(
-                "{name} ({value}) is out of range for sequence data type {type_name}"
-            )));
+            sql_bail!(INVALID_PARAMETER_VALUE, "{name} ({value}) is out of range for sequence data type {type_name}");
         }
     }
 
     if min >= max {
-        return Err(invalid_option_error(format!("MINVALUE ({min}) must be less than MAXVALUE ({max})")));
+        sql_bail!(INVALID_PARAMETER_VALUE, "MINVALUE ({min}) must be less than MAXVALUE ({max})");
     }
     for (name, value) in [("START", start), ("RESTART", last)] {
         if value < min {
-            return Err(invalid_option_error(format!("{name} value ({value}) cannot be less than MINVALUE ({min})")));
+            sql_bail!(INVALID_PARAMETER_VALUE, "{name} value ({value}) cannot be less than MINVALUE ({min})");
         }
         if value > max {
-            return Err(invalid_option_error(format!(
-                "{name} value ({value}) cannot be greater than MAXVALUE ({max})"
-            )));
+            sql_bail!(INVALID_PARAMETER_VALUE, "{name} value ({value}) cannot be greater than MAXVALUE ({max})");
         }
     }
 
     if cache < 1 {
-        return Err(invalid_option_error(format!("CACHE ({cache}) must be greater than zero")));
+        sql_bail!(INVALID_PARAMETER_VALUE, "CACHE ({cache}) must be greater than zero");
     }
     Ok(())
 }
@@ -156,13 +148,11 @@ fn resolve_owned_by(
     let table = catalog.relation(table)?;
     let at = table.position(column).filter(|at| !table.columns[*at].hidden);
     let at = at.ok_or_else(|| {
-        let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
-        SqlError::new(SqlState::UNDEFINED_COLUMN, message)
+        sql_error!(UNDEFINED_COLUMN, "column \"{column}\" of relation \"{}\" does not exist", table.name)
     })?;
 
     if table.schema != schema {
-        let message = "sequence must be in same schema as table it is linked to";
-        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "sequence must be in same schema as table it is linked to");
     }
     Ok(Owner { table: table.id, column: table.columns[at].id })
 }
@@ -199,7 +189,7 @@ pub async fn set_options(
         if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table))
             && is_identity_sequence(&pending.catalog, old)
         {
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot change ownership of identity sequence")
+            return Err(sql_error!(FEATURE_NOT_SUPPORTED, "cannot change ownership of identity sequence")
                 .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", old.name, table.name)));
         }
         new.owner =
@@ -249,11 +239,8 @@ pub fn follow_persistence(pending: &mut PendingDdl, table: u32) -> SqlResult<()>
 /// Runs ALTER SEQUENCE … SET SCHEMA. Fails with 0A000 for a sequence that a column owns.
 pub fn move_to(pending: &mut PendingDdl, old: &Sequence, schema: &str) -> SqlResult<()> {
     if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table)) {
-        return Err(SqlError::new(
-            SqlState::FEATURE_NOT_SUPPORTED,
-            "cannot move an owned sequence into another schema",
-        )
-        .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", old.name, table.name)));
+        return Err(sql_error!(FEATURE_NOT_SUPPORTED, "cannot move an owned sequence into another schema")
+            .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", old.name, table.name)));
     }
 
     let schema = super::schema::of_moved_relation(&pending.catalog, &old.schema, &old.name, schema)?;

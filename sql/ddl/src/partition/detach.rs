@@ -11,7 +11,7 @@ use std::sync::Arc;
 use analyzer::ddl::{AlterAction, CheckClause, DetachMode};
 use catalog::{
     CatalogSnapshot, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
 };
 
 use super::{DdlScope, inherited_constraints};
@@ -73,8 +73,7 @@ fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode
             .with_hint(FINALIZE_HINT)
         }
         _ if !table.family.children.contains(&partition.id) => {
-            let message = format!("relation \"{name}\" is not a partition of relation \"{}\"", table.name);
-            SqlError::new(SqlState::UNDEFINED_TABLE, message)
+            sql_error!(UNDEFINED_TABLE, "relation \"{name}\" is not a partition of relation \"{}\"", table.name)
         }
         (DetachMode::Immediate, _) if is_pending => wrong_state_error(format!("cannot detach partition \"{name}\""))
             .with_detail("The partition is being detached concurrently or has an unfinished detach.")

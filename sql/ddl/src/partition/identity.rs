@@ -4,7 +4,7 @@
 use analyzer::ddl::{AlterAction, ColumnAction};
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
 };
 
 use super::partition_index::{current_table, update_descriptor};
@@ -40,8 +40,7 @@ pub(crate) fn check_alterable(table: &Table, action: &AlterAction, only: bool) -
         AlterAction::AlterColumn(_, ColumnAction::DropIdentity { .. }) => "drop identity from a column",
         _ => "add identity to a column",
     };
-    let refusal =
-        |subject: &str| SqlError::new(SqlState::INVALID_TABLE_DEFINITION, format!("cannot {change} of {subject}"));
+    let refusal = |subject: &str| sql_error!(INVALID_TABLE_DEFINITION, "cannot {change} of {subject}");
     match &table.family {
         family if family.partition.is_some() => Err(refusal("a partition")),
         family if family.partitioned_by.is_some() && only => {

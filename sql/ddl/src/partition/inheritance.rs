@@ -5,7 +5,7 @@ use analyzer::ddl::{AlterAction, ColumnAction, ColumnDefinition, Constraint};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     annotation::AnnotationKind,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
 };
 
 use crate::{PendingDdl, constraint::foreign_key, table::definition};
@@ -38,7 +38,7 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
 
     match operation {
         AlterAction::AddColumn { .. } if table.family.partition.is_some() => {
-            Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot add column to a partition"))
+            Err(sql_error!(WRONG_OBJECT_TYPE, "cannot add column to a partition"))
         }
         AlterAction::RenameConstraint { old, .. } if is_inherited(old) => {
             Err(invalid_definition_error(format!("cannot rename inherited constraint \"{old}\"")))
@@ -235,8 +235,7 @@ fn inherited_column(
             super::inherited_constraints::check_generation(&heir.columns[at], new)?;
         }
         if heir.columns[at].column_type != new.column_type {
-            let message = format!("child table \"{}\" has different type for column \"{name}\"", heir.name);
-            return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+            sql_bail!(DATATYPE_MISMATCH, "child table \"{}\" has different type for column \"{name}\"", heir.name);
         }
         return Ok(None);
     }

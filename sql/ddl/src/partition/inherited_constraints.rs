@@ -8,7 +8,7 @@ use catalog::{
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
     binding::Clause,
     descriptor::CheckDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
 };
 use pg::binding::TextKind;
 
@@ -31,7 +31,7 @@ pub fn check_generation(child: &ColumnDescriptor, parent: &ColumnDescriptor) -> 
         }
         _ => return Ok(()),
     };
-    Err(SqlError::new(SqlState::DATATYPE_MISMATCH, format!("column \"{}\" {problem}", child.name)))
+    Err(sql_error!(DATATYPE_MISMATCH, "column \"{}\" {problem}", child.name))
 }
 
 /// Checks that `child` has the CHECK constraints of `parent`. Fails with 42804 if one is

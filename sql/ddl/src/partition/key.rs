@@ -6,7 +6,7 @@ use analyzer::{Place, ddl::Position};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     binding::Clause,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
 };
 use pg::{
     binding::TextKind,
@@ -72,9 +72,11 @@ fn column_of_key(catalog: &CatalogSnapshot, table: &TableDescriptor, text: &str)
 fn check_unique(table: &TableDescriptor, key: &PartitionKey, kind: &str, columns: &[(usize, u32)]) -> SqlResult<()> {
     for part in &key.parts {
         let Some((at, column)) = usize::try_from(part.column() - 1).ok().and_then(|at| table.visible().nth(at)) else {
-            let message = format!("unsupported {kind} constraint with partition key definition");
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-                .with_detail(format!("{kind} constraints cannot be used when partition keys include expressions.")));
+            return Err(sql_error!(
+                FEATURE_NOT_SUPPORTED,
+                "unsupported {kind} constraint with partition key definition"
+            )
+            .with_detail(format!("{kind} constraints cannot be used when partition keys include expressions.")));
         };
         if !columns.iter().any(|(position, collation)| *position == at && [0, *collation].contains(&part.collation)) {
             let table = &table.name;

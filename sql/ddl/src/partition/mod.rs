@@ -19,7 +19,7 @@ use catalog::{
     annotation::{AnnotationKind, WHOLE},
     dependency::index_links,
     descriptor::CheckDescriptor,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::RelationName,
     relationships::{Partition, TableRelationships},
 };
@@ -132,8 +132,7 @@ fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
         let name = &parent.name;
         let is_partitioned = parent.family.partitioned_by.is_some();
         if parents[..at].iter().any(|earlier| earlier.id == parent.id) {
-            let message = format!("relation \"{name}\" would be inherited from more than once");
-            return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
+            sql_bail!(DUPLICATE_TABLE, "relation \"{name}\" would be inherited from more than once");
         }
         if create.bound.is_some() {
             if !is_partitioned {
@@ -182,10 +181,7 @@ fn merge_inherited(
     for (declared_position, column) in create.columns.iter().enumerate() {
         let name = &column.name;
         if !declared_names.insert(name) {
-            return Err(SqlError::new(
-                SqlState::DUPLICATE_COLUMN,
-                format!("column \"{name}\" specified more than once"),
-            ));
+            sql_bail!(DUPLICATE_COLUMN, "column \"{name}\" specified more than once");
         }
 
         if !inherited_names.contains(name) {
@@ -255,11 +251,9 @@ fn merge_column(
         let known_type = type_name::resolve(known_type, catalog)?;
         if known_type != new_type {
             let detail = format!("{} versus {}", known_type.sql_name(), new_type.sql_name());
-            return Err(SqlError::new(
-                SqlState::DATATYPE_MISMATCH,
-                format!("{description} \"{name}\" has a type conflict"),
-            )
-            .with_detail(detail));
+            return Err(
+                sql_error!(DATATYPE_MISMATCH, "{description} \"{name}\" has a type conflict").with_detail(detail)
+            );
         }
         let clauses = [existing.collation.as_ref(), column.collation.as_ref()];
         crate::table::collation::check_same(catalog, new_type, clauses, &format!("{description} \"{name}\""))?;
@@ -279,8 +273,7 @@ fn merge_column(
 fn check_storage(column: &ColumnDefinition, new: &ColumnDefinition, description: &str) -> SqlResult<()> {
     let name = &new.name;
     if new.compression.is_some() && column.compression.is_some() && column.compression != new.compression {
-        let message = format!("column \"{name}\" has a compression method conflict");
-        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+        sql_bail!(DATATYPE_MISMATCH, "column \"{name}\" has a compression method conflict");
     }
     if let Some(modes) = column.storage.as_deref().zip(new.storage.as_deref()).filter(|(existing, new)| existing != new)
     {
@@ -320,7 +313,7 @@ fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_
             invalid(format!("column \"{name}\" inherits from generated column but specifies {conflict}"))
         }
         (Some(Ok(_)), _, false) | (_, Some(Ok(_)), false) => {
-            SqlError::new(SqlState::DATATYPE_MISMATCH, format!("inherited column \"{name}\" has a generation conflict"))
+            sql_error!(DATATYPE_MISMATCH, "inherited column \"{name}\" has a generation conflict")
         }
         _ => return Ok(()),
     })
@@ -572,11 +565,11 @@ fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> S
     let Some(key) = table.foreign_keys.iter().find(|key| members.iter().any(|member| member.id == key.parent)) else {
         return Ok(());
     };
-    let message = format!(
+    Err(sql_error!(
+        FEATURE_NOT_SUPPORTED,
         "cannot attach table \"{name}\" as a partition because it is referenced by foreign key \"{}\"",
         key.name
-    );
-    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+    ))
 }
 
 /// Runs ALTER TABLE … INHERIT.
@@ -593,8 +586,7 @@ pub async fn inherit(scope: DdlScope<'_>, pending: &mut PendingDdl, table: &Tabl
         }
         (_, TableRelationships { partition: Some(_), .. }) => wrong_kind_error("cannot inherit from a partition"),
         (family, _) if family.parents.contains(&parent.id) => {
-            let message = format!("relation \"{}\" would be inherited from more than once", parent.name);
-            Err(SqlError::new(SqlState::DUPLICATE_TABLE, message))
+            Err(sql_error!(DUPLICATE_TABLE, "relation \"{}\" would be inherited from more than once", parent.name))
         }
         _ => check_can_inherit(pending, table, parent),
     }?;
@@ -624,8 +616,7 @@ pub fn disinherit(pending: &mut PendingDdl, table: &Table, parent: &Table) -> Sq
         return wrong_kind_error("cannot change inheritance of a partition");
     }
     if !table.family.parents.contains(&parent.id) {
-        let message = format!("relation \"{}\" is not a parent of relation \"{}\"", parent.name, table.name);
-        return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
+        sql_bail!(UNDEFINED_TABLE, "relation \"{}\" is not a parent of relation \"{}\"", parent.name, table.name);
     }
     leave(pending, table.id, Some(parent.id))
 }
@@ -636,7 +627,7 @@ fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &Tab
     let wrong = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     if pending.catalog.descendants(table.id).iter().any(|below| below.id == parent.id) {
         let detail = format!("\"{}\" is already a child of \"{}\".", parent.name, table.name);
-        return Err(SqlError::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed").with_detail(detail));
+        return Err(sql_error!(DUPLICATE_TABLE, "circular inheritance not allowed").with_detail(detail));
     }
 
     let has_transition_rows = |trigger: &Arc<pg::catalog::Trigger>| {

@@ -12,7 +12,7 @@ use catalog::{
     annotation::AnnotationKind,
     dependency::index_links,
     descriptor::{PRIMARY_INDEX, index_links::IndexLink},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     indexes::{self, Index},
     name::RelationName,
     oids,
@@ -120,8 +120,7 @@ pub async fn create(
         pending.catalog.relation(&create.table).ok().cloned().filter(|table| table.family.partitioned_by.is_some());
     let Some(table) = table else { return index::create(scope.gateway, pending, create, scope.transaction).await };
     if create.concurrently && !table.is_temporary() {
-        let message = format!("cannot create index on partitioned table \"{}\" concurrently", table.name);
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "cannot create index on partitioned table \"{}\" concurrently", table.name);
     }
 
     let create = CreateIndex { concurrently: false, ..create.clone() };

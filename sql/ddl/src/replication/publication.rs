@@ -11,7 +11,7 @@ use catalog::{
     access::{Class, SYSTEM_COLUMNS, Securable, denied},
     binding::Clause,
     descriptor::TEMPORARY,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::PG_CATALOG,
     object::properties::{Properties, Publication, PublishedTable},
     role::acl,
@@ -82,8 +82,7 @@ pub async fn run(
 
 /// Fails with 42710 if a publication or an event trigger has this name.
 pub(crate) fn check_name_unused(catalog: &CatalogSnapshot, class: Class, name: &str) -> SqlResult<()> {
-    let duplicate_error =
-        SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} \"{name}\" already exists", class.noun()));
+    let duplicate_error = sql_error!(DUPLICATE_OBJECT, "{} \"{name}\" already exists", class.noun());
     if catalog.unqualified(class, name).is_ok() { Err(duplicate_error) } else { Ok(()) }
 }
 
@@ -208,8 +207,7 @@ fn resolve_tables<'a, 'c>(
                     continue;
                 }
             };
-            let message = format!("conflicting or redundant {conflict} for table \"{}\"", member.name);
-            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+            sql_bail!(DUPLICATE_OBJECT, "conflicting or redundant {conflict} for table \"{}\"", member.name);
         }
     }
     Ok(tables)
@@ -219,11 +217,10 @@ fn resolve_tables<'a, 'c>(
 fn resolve_schemas(catalog: &CatalogSnapshot, members: &MemberList) -> SqlResult<Vec<Securable>> {
     let mut schemas = Vec::new();
     for name in &members.schemas {
-        let none = || SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected for CURRENT_SCHEMA");
+        let none = || sql_error!(INVALID_SCHEMA_NAME, "no schema has been selected for CURRENT_SCHEMA");
         let schema = catalog.securable_schema(name.as_ref().or(catalog.searched().path.first()).ok_or_else(none)?)?;
         if schema.oid == pg::oids::FLAREDB {
-            let message = format!("cannot add schema \"{}\" to publication", schema.name);
-            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            sql_bail!(INVALID_PARAMETER_VALUE, "cannot add schema \"{}\" to publication", schema.name);
         }
         if !schemas.contains(&schema) {
             schemas.push(schema);

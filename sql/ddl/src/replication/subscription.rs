@@ -4,7 +4,7 @@ use analyzer::ddl::{PublicationEdit, SubscriptionAction, SubscriptionOptions, Su
 use catalog::{
     CatalogSnapshot, ObjectDescriptor,
     access::{Class, Securable, denied},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     object::properties::{Properties, Subscription},
 };
 use pg::ObjectKind;
@@ -120,8 +120,7 @@ fn edit_publications(
     subscription: &str,
 ) -> SqlResult<()> {
     if let Some((_, name)) = names.iter().enumerate().find(|(at, name)| names[..*at].contains(name)) {
-        let message = format!("publication name \"{name}\" used more than once");
-        return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+        sql_bail!(DUPLICATE_OBJECT, "publication name \"{name}\" used more than once");
     }
 
     if edit == PublicationEdit::Set {
@@ -152,7 +151,7 @@ fn edit_publications(
 
 fn parse_skip_lsn(text: &str) -> SqlResult<u64> {
     match text.parse::<Lsn>()? {
-        Lsn(0) => Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid WAL location (LSN): {text}"))),
+        Lsn(0) => Err(sql_error!(INVALID_PARAMETER_VALUE, "invalid WAL location (LSN): {text}")),
         Lsn(lsn) => Ok(lsn),
     }
 }

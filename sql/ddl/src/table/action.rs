@@ -6,7 +6,7 @@ use analyzer::ddl::{SequenceOptions, TriggerSelection};
 use catalog::{
     Identity, Object, Sequence, Table,
     access::denied,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
 };
 use gateway::Gateway;
 use pg::ObjectKind;
@@ -91,14 +91,10 @@ pub(crate) fn drop_expression(
         return error_or_skip_notice(wrong_column_kind_error(table, name, "a generated column"), if_exists);
     }
     if only && !table.family.children.is_empty() {
-        let message = "ALTER TABLE / DROP EXPRESSION must be applied to child tables too";
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "ALTER TABLE / DROP EXPRESSION must be applied to child tables too");
     }
     if table.family.parents.iter().filter_map(|id| catalog.by_id(*id)).any(|parent| parent.position(name).is_some()) {
-        return Err(SqlError::new(
-            SqlState::INVALID_TABLE_DEFINITION,
-            "cannot drop generation expression from inherited column",
-        ));
+        sql_bail!(INVALID_TABLE_DEFINITION, "cannot drop generation expression from inherited column");
     }
     if table.columns[table.place_of(name)?].is_virtual {
         let message = "ALTER TABLE / DROP EXPRESSION is not supported for virtual generated columns";
@@ -143,8 +139,7 @@ pub(crate) fn set_triggers_enabled(
         return Err(SqlError::unsupported("ENABLE or DISABLE of a partitioned table's trigger for one partition"));
     }
     if let (TriggerSelection::Named(name), None) = (which, triggers(table.id).next()) {
-        let message = format!("trigger \"{name}\" for table \"{}\" does not exist", table.name);
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        sql_bail!(UNDEFINED_OBJECT, "trigger \"{name}\" for table \"{}\" does not exist", table.name);
     }
 
     for trigger in triggers(table.id) {
@@ -180,8 +175,7 @@ pub(crate) fn set_rule_enabled(pending: &mut PendingDdl, table: &Table, name: &s
     let is_named_rule =
         |object: &&Object| object.kind == ObjectKind::Rule && object.rule_of == Some(table.id) && object.name == name;
     let Some(rule) = pending.catalog.users_of(table.id).find(is_named_rule).map(|rule| rule.id) else {
-        let message = format!("rule \"{name}\" for relation \"{}\" does not exist", table.name);
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        sql_bail!(UNDEFINED_OBJECT, "rule \"{name}\" for relation \"{}\" does not exist", table.name);
     };
 
     let mut new = foreign_key::next(table);

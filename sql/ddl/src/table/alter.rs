@@ -18,7 +18,7 @@ use catalog::{
     binding::Clause,
     dependency,
     descriptor::MAX_COLUMNS,
-    error::{SqlError, SqlResult, SqlState, unless_invalid},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error, unless_invalid},
     name::quoted,
     role::protection::Protection,
     store,
@@ -152,8 +152,7 @@ impl AlterScope<'_> {
         }
         // As in PostgreSQL, dropped columns count: their numbers are never used again.
         if table.next_column_id as usize > MAX_COLUMNS {
-            let message = format!("tables can have at most {MAX_COLUMNS} columns");
-            return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+            sql_bail!(TOO_MANY_COLUMNS, "tables can have at most {MAX_COLUMNS} columns");
         }
 
         // The tables that store this table's row type are rewritten at once, so their rows must be up to date.
@@ -634,8 +633,7 @@ fn check_column_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> S
             Some(Entity::Object(_)) => ("by a view or rule", depends()),
             _ => continue,
         };
-        let message = format!("cannot alter type of a column used {by}");
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(detail));
+        return Err(sql_error!(FEATURE_NOT_SUPPORTED, "cannot alter type of a column used {by}").with_detail(detail));
     }
     Ok(())
 }
@@ -712,8 +710,7 @@ pub(crate) fn remap_referenced_columns(pending: &mut PendingDdl, parent: &Table,
 fn rename_column(pending: &mut PendingDdl, table: &Table, old: &str, name: String) -> SqlResult<()> {
     let at = table.place_of(old).map_err(|error| error.with_message(format!("column \"{old}\" does not exist")))?;
     if table.position(&name).is_some() {
-        let message = format!("column \"{name}\" of relation \"{}\" already exists", table.name);
-        return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+        sql_bail!(DUPLICATE_COLUMN, "column \"{name}\" of relation \"{}\" already exists", table.name);
     }
     column::check_name(&name)?;
 
@@ -750,8 +747,7 @@ fn rename_constraint(pending: &mut PendingDdl, table: &Table, old: &str, name: S
     let indexes = indexes.chain(exclusions.map(|index| &mut index.name));
     let stored_name = checks.chain(keys).chain(indexes).chain(&mut new.primary_key).find(|candidate| *candidate == old);
     let stored_name = stored_name.ok_or_else(|| {
-        let message = format!("constraint \"{old}\" for table \"{}\" does not exist", table.name);
-        SqlError::new(SqlState::UNDEFINED_OBJECT, message)
+        sql_error!(UNDEFINED_OBJECT, "constraint \"{old}\" for table \"{}\" does not exist", table.name)
     })?;
     *stored_name = name;
     pending.put(Arc::new(new));
@@ -796,8 +792,7 @@ pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlR
         indexes.chain([&table.name]).chain(&table.primary_key).chain(sequences.iter().map(|sequence| &sequence.name));
     for name in names {
         if pending.catalog.has_relation(&schema, name) {
-            let message = format!("relation \"{name}\" already exists in schema \"{schema}\"");
-            return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
+            sql_bail!(DUPLICATE_TABLE, "relation \"{name}\" already exists in schema \"{schema}\"");
         }
     }
 

@@ -9,7 +9,7 @@ use analyzer::ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Hint};
 use catalog::{
     CatalogSnapshot, Table,
     access::{Class, Securable, denied},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
 };
 
 use super::{
@@ -129,10 +129,7 @@ fn check_relation_kind(alter: &AlterTable, relation: &Securable) -> SqlResult<()
         matches!((alter.class, &alter.actions[..]), (Class::Table, _) | (Class::Index, [AlterAction::Rename(_)]));
     if alter.class != relation.class && !takes_any {
         let article = if alter.class == Class::Index { "an" } else { "a" };
-        return Err(SqlError::new(
-            SqlState::WRONG_OBJECT_TYPE,
-            format!("\"{name}\" is not {article} {}", alter.class.noun()),
-        ));
+        sql_bail!(WRONG_OBJECT_TYPE, "\"{name}\" is not {article} {}", alter.class.noun());
     }
 
     let Some(action) = alter.actions.iter().find(|action| !applies_to(action, relation.class)) else { return Ok(()) };
@@ -307,7 +304,7 @@ fn reject_system_target(catalog: &CatalogSnapshot, table: &Table, action: &Alter
     };
 
     if super::column::is_system(name) {
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot {verb} system column \"{name}\"")));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "cannot {verb} system column \"{name}\"");
     }
     Ok(())
 }
@@ -431,8 +428,7 @@ fn without_superseded(
             )
         {
             if crate::type_name::resolve(type_name, catalog)? != table.columns[column].column_type {
-                let message = format!("cannot alter type of column \"{name}\" twice");
-                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                sql_bail!(FEATURE_NOT_SUPPORTED, "cannot alter type of column \"{name}\" twice");
             }
         } else {
             kept_actions.push(action.clone());

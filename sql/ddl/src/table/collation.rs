@@ -9,7 +9,7 @@ use catalog::{
     CatalogSnapshot, ColumnDescriptor, TableDescriptor,
     annotation::AnnotationKind,
     descriptor::IndexEntryKind,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     name::{PG_CATALOG, RelationName},
     types::ColumnType,
 };
@@ -36,8 +36,7 @@ fn resolve_collation(
     let parts = clause.map(|name| Vec::from_iter(name.schema.iter().chain([&name.name]).map(String::as_str)));
     let named = parts.map(|parts| analyzer.collation_name(&parts, None)).transpose()?;
     if named.is_some() && of_type == 0 {
-        let message = format!("collations are not supported by type {}", analyzer.type_text(ty));
-        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+        sql_bail!(DATATYPE_MISMATCH, "collations are not supported by type {}", analyzer.type_text(ty));
     }
     Ok(shared.collation(named.unwrap_or(of_type)).map(|row| row.rules))
 }

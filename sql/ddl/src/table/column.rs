@@ -4,7 +4,7 @@ use analyzer::ddl::{ColumnDefinition, ColumnValue, Expression, ExpressionForm, I
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor,
     descriptor::ROW_ID_COLUMN,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     types::{ColumnType, NO_TYPE_MOD, TypeRow},
 };
 
@@ -27,10 +27,9 @@ pub fn is_system(name: &str) -> bool {
 /// Fails with 42939 or 42701 if `name` is reserved for the hidden row id or a system column.
 pub fn check_name(name: &str) -> SqlResult<()> {
     match name {
-        ROW_ID_COLUMN => Err(SqlError::new(SqlState::RESERVED_NAME, format!("column name \"{name}\" is reserved"))),
+        ROW_ID_COLUMN => Err(sql_error!(RESERVED_NAME, "column name \"{name}\" is reserved")),
         _ if is_system(name) => {
-            let message = format!("column name \"{name}\" conflicts with a system column name");
-            Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message))
+            Err(sql_error!(DUPLICATE_COLUMN, "column name \"{name}\" conflicts with a system column name"))
         }
         _ => Ok(()),
     }
@@ -47,7 +46,7 @@ pub fn read(
 
     // A definition without a type is a partition's column option. Its type is still missing here only if the parent has
     // no such column.
-    let missing = || SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
+    let missing = || sql_error!(UNDEFINED_COLUMN, "column \"{name}\" does not exist");
     let column_type = type_name::resolve(definition.type_name.as_ref().ok_or_else(missing)?, catalog);
     let column_type = column_type.map_err(|error| error.at(definition.type_at))?;
     storable(name, column_type)?;
@@ -91,7 +90,7 @@ pub fn check_identity_type(column_type: ColumnType) -> SqlResult<()> {
     if column_type.pg_type.is_integer() {
         return Ok(());
     }
-    Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "identity column type must be smallint, integer, or bigint"))
+    Err(sql_error!(INVALID_PARAMETER_VALUE, "identity column type must be smallint, integer, or bigint"))
 }
 
 /// Makes a column an identity column. Fails with 22023 unless its type is an integer.
@@ -119,8 +118,7 @@ pub fn set_default(column: &mut ColumnDescriptor, expr: &Expression) -> Option<D
 pub fn storable(name: &str, column_type: ColumnType) -> SqlResult<()> {
     let row: &TypeRow = column_type.pg_type.row();
     if matches!(row.category, 'P' | 'X') {
-        let message = format!("column \"{name}\" has pseudo-type {}", row.name);
-        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        sql_bail!(INVALID_TABLE_DEFINITION, "column \"{name}\" has pseudo-type {}", row.name);
     }
     Ok(())
 }
@@ -142,10 +140,7 @@ pub fn check_not_virtual(column: &ColumnDescriptor, objects: &str) -> SqlResult<
     if !column.is_virtual {
         return Ok(());
     }
-    Err(SqlError::new(
-        SqlState::FEATURE_NOT_SUPPORTED,
-        format!("{objects} on virtual generated columns are not supported"),
-    ))
+    Err(sql_error!(FEATURE_NOT_SUPPORTED, "{objects} on virtual generated columns are not supported"))
 }
 
 /// Like [`check_not_virtual`], for the columns that an expression reads. The whole row counts as all columns.

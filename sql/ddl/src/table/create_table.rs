@@ -7,7 +7,7 @@ use catalog::{
     CatalogSnapshot, ColumnDescriptor, SequenceDescriptor, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
     descriptor::{MAX_COLUMNS, ROW_ID_COLUMN},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     foreign_key::Deferral,
     name::quoted,
     oids,
@@ -53,10 +53,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
     let mut design = build_definition(create, (schema, name.name.clone()), &pending.catalog)?;
     design.table.family.on_commit = match create.on_commit {
         Some(_) if !design.table.is_temporary() => {
-            return Err(SqlError::new(
-                SqlState::INVALID_TABLE_DEFINITION,
-                "ON COMMIT can only be used on temporary tables",
-            ));
+            sql_bail!(INVALID_TABLE_DEFINITION, "ON COMMIT can only be used on temporary tables");
         }
         Some(CommitAction::DeleteRows) => OnCommit::DeleteRows,
         Some(CommitAction::Drop) => OnCommit::Drop,
@@ -64,12 +61,11 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
     };
 
     if create.unlogged && design.table.is_temporary() {
-        let message = "only temporary relations may be created in temporary schemas";
-        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        sql_bail!(INVALID_TABLE_DEFINITION, "only temporary relations may be created in temporary schemas");
     }
     if create.partition_key.is_some() {
         if create.unlogged {
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "partitioned tables cannot be unlogged"));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "partitioned tables cannot be unlogged");
         }
         super::hint::check_partitioned_parameters(&create.parameters)?;
     }
@@ -193,7 +189,7 @@ pub(crate) fn named_sequence(catalog: &CatalogSnapshot, name: &str) -> SqlResult
             let sequence = catalog.resolve_sequence(Some(schema), name)?;
             catalog.check_schema_usage(&catalog::access::Securable::sequence(sequence)).map(|()| sequence.id)
         }
-        _ => Err(SqlError::new(SqlState::INVALID_NAME, "invalid name syntax")),
+        _ => Err(sql_error!(INVALID_NAME, "invalid name syntax")),
     }
 }
 
@@ -212,8 +208,7 @@ pub(crate) fn owned_sequence(
     sequence.name = match options.name.clone() {
         None => catalog.free_name(&table.schema, [&table.name, &column.name], "seq", taken_names),
         Some(explicit_name) if explicit_name.schema.as_ref().is_some_and(|schema| *schema != table.schema) => {
-            let message = "sequence must be in same schema as table it is linked to";
-            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "sequence must be in same schema as table it is linked to");
         }
         Some(explicit_name)
             if taken_names.contains(&explicit_name.name)
@@ -259,7 +254,7 @@ pub fn check_width(create: &CreateTable) -> SqlResult<()> {
     if create.columns.len() <= MAX_COLUMNS {
         Ok(())
     } else {
-        Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, format!("tables can have at most {MAX_COLUMNS} columns")))
+        Err(sql_error!(TOO_MANY_COLUMNS, "tables can have at most {MAX_COLUMNS} columns"))
     }
 }
 
@@ -277,10 +272,7 @@ fn build_definition(
         let at = columns.len();
         let (column, drawn) = column::read(definition, at as u32 + 1, catalog)?;
         if !column_names.insert(column.name.clone()) {
-            return Err(SqlError::new(
-                SqlState::DUPLICATE_COLUMN,
-                format!("column \"{}\" specified more than once", column.name),
-            ));
+            sql_bail!(DUPLICATE_COLUMN, "column \"{}\" specified more than once", column.name);
         }
         columns.push(column);
         draws.extend(drawn.map(|drawn| (at, drawn)));
@@ -420,10 +412,7 @@ fn set_key(key: &mut Option<Key>, table: &str, new: Key) -> SqlResult<()> {
 
 /// Returns error 42P16 for a second primary key.
 pub fn multiple_keys(table: &str) -> SqlError {
-    SqlError::new(
-        SqlState::INVALID_TABLE_DEFINITION,
-        format!("multiple primary keys for table \"{table}\" are not allowed"),
-    )
+    sql_error!(INVALID_TABLE_DEFINITION, "multiple primary keys for table \"{table}\" are not allowed")
 }
 
 /// Returns the hidden row id column of a table without a primary key. Its id is 0, so that it takes no `attnum`.

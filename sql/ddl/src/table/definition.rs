@@ -11,7 +11,7 @@ use catalog::{
     CatalogSnapshot, ColumnDescriptor, ForeignKeyDescriptor, Identity, TableDescriptor,
     access::{Class, Securable},
     annotation::AnnotationKind,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     name::{RelationName, quoted},
     oids,
     role::acl,
@@ -49,12 +49,9 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &Relation
     let name = &source.name;
     if matches!(source.class, Class::Sequence | Class::Index) {
         let kinds = if source.class == Class::Index { "indexes" } else { "sequences" };
-        return Err(SqlError::new(
-            SqlState::WRONG_OBJECT_TYPE,
-            format!("relation \"{name}\" is invalid in LIKE clause"),
-        )
-        .with_detail(format!("This operation is not supported for {kinds}."))
-        .at(like.at));
+        return Err(sql_error!(WRONG_OBJECT_TYPE, "relation \"{name}\" is invalid in LIKE clause")
+            .with_detail(format!("This operation is not supported for {kinds}."))
+            .at(like.at));
     }
 
     catalog.check(&source, acl::SELECT)?;

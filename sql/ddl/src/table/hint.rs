@@ -6,7 +6,7 @@ use catalog::{
     TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
     descriptor::{ExpressionIndex, HASH_SHARDS, MAX_HASH_SHARDS, ttl},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     indexes, oids,
 };
 
@@ -14,10 +14,6 @@ use super::storage_parameters::{self, BTREE, COLUMN, Definitions, TABLE};
 
 /// The highest value of ALTER COLUMN … SET STATISTICS. Larger values are lowered to it.
 const MAX_TARGET: i32 = 10_000;
-
-fn invalid_parameter_error(message: String) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-}
 
 /// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::snapshot::placement).
 /// Fails with 22023 for an unknown parameter or an invalid value.
@@ -35,7 +31,7 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Para
     if let Some((_, Some(value))) = hints.iter().find(|(name, _)| name == "oids")
         && !["false", "off", "0"].contains(&value.as_str())
     {
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "tables declared WITH OIDS are not supported"));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "tables declared WITH OIDS are not supported");
     }
     hints.retain(|(name, _)| name != "oids");
 
@@ -55,8 +51,7 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Para
 pub(super) fn check_partitioned_parameters(parameters: &[Parameter]) -> SqlResult<()> {
     let is_of_storage = |name: &str| !ttl::PARAMETERS.contains(&name) && TABLE.iter().any(|(known, _)| *known == name);
     if parameters.iter().any(|(name, value)| value.is_some() && is_of_storage(name.as_str())) {
-        let message = "cannot specify storage parameters for a partitioned table";
-        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+        return Err(sql_error!(WRONG_OBJECT_TYPE, "cannot specify storage parameters for a partitioned table")
             .with_hint("Specify storage parameters for its leaf partitions instead."));
     }
     Ok(())
@@ -82,8 +77,7 @@ pub fn set_storage(table: &mut TableDescriptor, at: usize, mode: Option<String>)
     let usual = catalog::toast::default_storage(pg_type);
     let mode = mode.filter(|mode| !mode.starts_with(usual));
     if mode.is_some() && usual == 'p' {
-        let message = format!("column data type {} can only have storage PLAIN", pg_type.sql_name());
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "column data type {} can only have storage PLAIN", pg_type.sql_name());
     }
     table.annotate(AnnotationKind::Storage, table.columns[at].id, mode);
     Ok(())
@@ -96,8 +90,7 @@ pub fn set_compression(table: &mut TableDescriptor, at: usize, method: Option<St
     if method.is_some()
         && pg::catalog::type_of(pg_type.below_domains().oid()).is_some_and(|row| row.layout.storage == b'p')
     {
-        let message = format!("column data type {} does not support compression", pg_type.sql_name());
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "column data type {} does not support compression", pg_type.sql_name());
     }
     table.annotate(AnnotationKind::Compression, table.columns[at].id, method);
     Ok(())
@@ -117,12 +110,12 @@ pub fn hash_shards(parameters: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> 
     let value = match &shards[..] {
         [] => return Ok((0, others)),
         [(_, value)] => value.as_deref().unwrap_or_default(),
-        _ => return Err(invalid_parameter_error(format!("parameter \"{HASH_SHARDS}\" specified more than once"))),
+        _ => sql_bail!(INVALID_PARAMETER_VALUE, "parameter \"{HASH_SHARDS}\" specified more than once"),
     };
 
     match value.parse() {
         Ok(count @ 2..=MAX_HASH_SHARDS) => Ok((count, others)),
-        _ => Err(invalid_parameter_error(format!("invalid value for option \"{HASH_SHARDS}\": {value}"))
+        _ => Err(sql_error!(INVALID_PARAMETER_VALUE, "invalid value for option \"{HASH_SHARDS}\": {value}")
             .with_detail(format!("Valid values are between \"2\" and \"{MAX_HASH_SHARDS}\"."))),
     }
 }
@@ -154,8 +147,7 @@ pub fn check_method(create: &CreateIndex) -> SqlResult<()> {
         ("multicolumn indexes", create.keys.len() > 1 && matches!(method, "hash" | "spgist")),
     ];
     if let Some((clause, _)) = missing.into_iter().find(|(_, is_missing)| *is_missing) {
-        let message = format!("access method \"{method}\" does not support {clause}");
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "access method \"{method}\" does not support {clause}");
     }
     storage_parameters::check(&create.parameters, known_parameters)
 }
@@ -180,9 +172,9 @@ fn check_replica_identity(table: &TableDescriptor, name: &str) -> SqlResult<()> 
     // A NOT NULL constraint that is NOT VALID does not count: rows with NULL could not be told apart.
     let is_nullable = |column: &&String| table.position(column).is_some_and(|at| table.columns[at].nullable);
     match index.key_names().find(is_nullable) {
-        Some(column) => Err(SqlError::new(
-            SqlState::WRONG_OBJECT_TYPE,
-            format!("index \"{name}\" cannot be used as replica identity because column \"{column}\" is nullable"),
+        Some(column) => Err(sql_error!(
+            WRONG_OBJECT_TYPE,
+            "index \"{name}\" cannot be used as replica identity because column \"{column}\" is nullable"
         )),
         None => Ok(()),
     }
@@ -191,8 +183,7 @@ fn check_replica_identity(table: &TableDescriptor, name: &str) -> SqlResult<()> 
 /// Fails with 42704 for an unknown index, and with 0A000 unless the index `name` orders all rows of the table.
 pub fn check_clusterable(table: &TableDescriptor, name: &str) -> SqlResult<()> {
     let Some(id) = table.index_id(name) else {
-        let message = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        sql_bail!(UNDEFINED_OBJECT, "index \"{name}\" for table \"{}\" does not exist", table.name);
     };
     let message = match table.expression_indexes.iter().find(|index| index.id == id) {
         Some(index) if !matches!(index.method(), "btree" | "gist") => {
@@ -217,8 +208,7 @@ fn set_index_statistics(table: &mut TableDescriptor, name: &str, number: i16, ta
     let index = indexes::of(table).find(|index| index.name == name);
     let index = index.ok_or_else(|| refuse("cannot refer to non-index column by number".to_owned()))?;
     let Some(column) = usize::try_from(number - 1).ok().and_then(|at| index.columns.get(at)) else {
-        let message = format!("column number {number} of relation \"{name}\" does not exist");
-        return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, message));
+        sql_bail!(UNDEFINED_COLUMN, "column number {number} of relation \"{name}\" does not exist");
     };
 
     let of_kind = |kind: &str| {
@@ -247,19 +237,19 @@ pub fn check_class_parameters(key: &analyzer::ddl::IndexKey, method: &str) -> Sq
         let value = value.as_deref().unwrap_or_default();
         let step = if class == "gist_ltree_ops" { 4 } else { 1 };
         return Err(match (method, value.parse::<u32>()) {
-            ("btree", _) => invalid_parameter_error(format!("operator class {class} has no options")),
+            ("btree", _) => sql_error!(INVALID_PARAMETER_VALUE, "operator class {class} has no options"),
             _ if key.class_parameters[..at].iter().any(|(earlier, _)| earlier == name) => {
-                invalid_parameter_error(format!("parameter \"{name}\" specified more than once"))
+                sql_error!(INVALID_PARAMETER_VALUE, "parameter \"{name}\" specified more than once")
             }
             _ if method != "gist" => continue,
-            _ if name != "siglen" => invalid_parameter_error(format!("unrecognized parameter \"{name}\"")),
-            (_, Err(_)) => invalid_parameter_error(format!("invalid value for integer option \"{name}\": {value}")),
+            _ if name != "siglen" => sql_error!(INVALID_PARAMETER_VALUE, "unrecognized parameter \"{name}\""),
+            (_, Err(_)) => sql_error!(INVALID_PARAMETER_VALUE, "invalid value for integer option \"{name}\": {value}"),
             (_, Ok(length)) if !(step..=MAX_SIGNATURE).contains(&length) => {
-                invalid_parameter_error(format!("value {value} out of bounds for option \"{name}\""))
+                sql_error!(INVALID_PARAMETER_VALUE, "value {value} out of bounds for option \"{name}\"")
                     .with_detail(format!("Valid values are between \"{step}\" and \"{MAX_SIGNATURE}\"."))
             }
             (_, Ok(length)) if length % step != 0 => {
-                invalid_parameter_error(format!("siglen value must be a multiple of {step}"))
+                sql_error!(INVALID_PARAMETER_VALUE, "siglen value must be a multiple of {step}")
             }
             _ => continue,
         });
@@ -304,10 +294,7 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
     let column = |name: &str| Ok::<_, SqlError>(table.columns[table.place_of(name)?].id);
     let index = |name: &String| match oids::indexes(table).find(|(_, candidate)| *candidate == name) {
         Some((oid, _)) => Ok(oid.to_string()),
-        None => Err(SqlError::new(
-            SqlState::UNDEFINED_OBJECT,
-            format!("index \"{name}\" for table \"{}\" does not exist", table.name),
-        )),
+        None => Err(sql_error!(UNDEFINED_OBJECT, "index \"{name}\" for table \"{}\" does not exist", table.name)),
     };
 
     let (kind, part, text) = match hint {
@@ -333,7 +320,7 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             return set_index_parameters(&mut table.expression_indexes[at], requested);
         }
         Hint::Statistics(_, target) | Hint::IndexStatistics(_, target) if *target < -1 => {
-            return Err(invalid_parameter_error(format!("statistics target {target} is too low")));
+            sql_bail!(INVALID_PARAMETER_VALUE, "statistics target {target} is too low");
         }
         Hint::IndexStatistics(number, target) => return set_index_statistics(table, relation, *number, *target),
         _ if relation != table.name => return Ok(()),

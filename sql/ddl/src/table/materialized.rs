@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, ObjectDescriptor, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     name::{INFORMATION_SCHEMA, RelationName, quoted},
     table_locks::Mode,
 };
@@ -127,8 +127,7 @@ async fn store_query(
     let view = pending.catalog.named(ObjectKind::View, schema, &name).cloned();
     let view = view.ok_or_else(|| SqlError::internal("the query of a materialized view was not kept"))?;
     if view.tables.iter().filter_map(|id| pending.catalog.by_id(*id)).any(|source| source.is_temporary()) {
-        let message = "materialized views must not use temporary tables or views";
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "materialized views must not use temporary tables or views");
     }
 
     let query_object = ObjectDescriptor { kind: ObjectKind::Query, rule_of: Some(table.id), ..(*view).clone() };
@@ -151,9 +150,6 @@ pub fn resolve(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Tabl
     let table = catalog.relation(name)?;
     match table.family.materialized {
         Some(_) => Ok(Arc::clone(table)),
-        None => {
-            let message = format!("\"{}\" is not a materialized view", table.name);
-            Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
-        }
+        None => Err(sql_error!(WRONG_OBJECT_TYPE, "\"{}\" is not a materialized view", table.name)),
     }
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use analyzer::ddl::{AlterAction, Ddl, Hint};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     snapshot::placement::{CONSTRAINTS, DEFAULT_REPLICAS, PlacementNotes, StorageConstraints, assign, system_policy},
     store,
     summary::Feature,
@@ -78,7 +78,7 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
     else {
         return Ok(());
     };
-    Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot place {subject}: {reason}"))
+    Err(sql_error!(INVALID_PARAMETER_VALUE, "cannot place {subject}: {reason}")
         .with_hint("flaredb.stores shows the stores with their labels, flaredb.placement the policies in force."))
 }
 

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use catalog::{
     ColumnDescriptor, SchemaFence, Sequence, Table, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     garbage,
     planted::Planted,
     store,
@@ -59,8 +59,7 @@ const MAX_ROUNDS: usize = 4;
 /// Fails with 55006 if an online rewrite of `table` cannot catch up with `count` changed rows in one round.
 pub fn check_changed_row_count(count: usize, table: &str) -> SqlResult<()> {
     if count > MAX_CHANGED {
-        let message = format!("too many rows of \"{table}\" changed while the table was copied");
-        return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
+        return Err(sql_error!(OBJECT_IN_USE, "too many rows of \"{table}\" changed while the table was copied")
             .with_hint("In a transaction block the statement locks the table first."));
     }
     Ok(())

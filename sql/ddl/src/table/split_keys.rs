@@ -4,7 +4,7 @@ use bytes::Bytes;
 use catalog::{
     ColumnDescriptor, TableDescriptor,
     descriptor::IndexEntryKind,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     types::{Datum, PgType},
 };
 use proto::{KeyRange, keyspace};
@@ -112,8 +112,7 @@ fn eval_split_value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> Sq
     let scalar = compiled.map_err(|refusal| refusal.into_error(format_args!("the border {expr}")))?;
     match scalar.eval(env)? {
         Datum::Null => {
-            let message = format!("a border of column \"{}\" must not be null", column.name);
-            Err(SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, message))
+            Err(sql_error!(NULL_VALUE_NOT_ALLOWED, "a border of column \"{}\" must not be null", column.name))
         }
         datum => Ok(datum),
     }

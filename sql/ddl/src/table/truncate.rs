@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use analyzer::ddl::Truncate;
 use catalog::{
     CatalogSnapshot, Table,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
 };
 use gateway::Gateway;
 
@@ -17,12 +17,11 @@ pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<
     for target in &truncate.tables {
         let table = catalog.relation(&target.name)?;
         if table.family.materialized.is_some() {
-            let message = format!("\"{}\" is not a table", table.name);
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+            sql_bail!(WRONG_OBJECT_TYPE, "\"{}\" is not a table", table.name);
         }
         catalog.check_not_other_temporary(table, "truncate")?;
         if target.only && table.family.partitioned_by.is_some() {
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot truncate only a partitioned table")
+            return Err(sql_error!(WRONG_OBJECT_TYPE, "cannot truncate only a partitioned table")
                 .with_hint("Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly."));
         }
 

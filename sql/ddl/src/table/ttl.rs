@@ -8,7 +8,7 @@ use catalog::{
     CatalogSnapshot, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
     descriptor::ttl::{EXPIRATION_EXPRESSION, PARAMETERS, expiry_condition},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     types::PgType,
 };
 use pg::binding::{TextKind, columns_of, has_subquery, needs_session};
@@ -17,7 +17,7 @@ use table::expression::Expression;
 use crate::PendingDdl;
 
 fn invalid_expression_error(detail: impl Into<String>) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid value for option \"{EXPIRATION_EXPRESSION}\""))
+    sql_error!(INVALID_PARAMETER_VALUE, "invalid value for option \"{EXPIRATION_EXPRESSION}\"")
         .with_detail(detail.into())
 }
 

@@ -11,7 +11,7 @@ use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     access::Securable,
     annotation::{AnnotationKind, WHOLE},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     table_locks::Mode,
 };
 use pg::{
@@ -36,11 +36,8 @@ fn resolve_composite_type(name: &RelationName, catalog: &CatalogSnapshot) -> Sql
         return wrong_kind_error(format!("type {name} is not a composite type"));
     }
     if catalog.object_with(oid).is_none() {
-        return Err(SqlError::new(
-            SqlState::WRONG_OBJECT_TYPE,
-            format!("type {name} is the row type of another table"),
-        )
-        .with_detail("A typed table must use a stand-alone composite type created with CREATE TYPE."));
+        return Err(sql_error!(WRONG_OBJECT_TYPE, "type {name} is the row type of another table")
+            .with_detail("A typed table must use a stand-alone composite type created with CREATE TYPE."));
     }
     Ok(oid)
 }
@@ -76,11 +73,10 @@ pub(crate) fn with_type_columns<'a>(
 
     for (at, ColumnDefinition { name, .. }) in create.columns.iter().enumerate() {
         if attributes.iter().all(|(candidate, ..)| candidate != name) {
-            return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
+            sql_bail!(UNDEFINED_COLUMN, "column \"{name}\" does not exist");
         }
         if create.columns[..at].iter().any(|earlier| earlier.name == *name) {
-            let message = format!("column \"{name}\" specified more than once");
-            return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+            sql_bail!(DUPLICATE_COLUMN, "column \"{name}\" specified more than once");
         }
     }
 

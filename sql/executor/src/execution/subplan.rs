@@ -1,7 +1,7 @@
 //! Subqueries in expressions (PostgreSQL manual, 9.23). A subquery's result is reused while the outer columns that it
 //! reads keep their values.
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_error};
 use pg::{Value, eval};
 use planner::plan::{JoinKey, Scalar, Subplan, SubplanId, SubplanKind};
 use table::spill::{RecordCursor, RecordStore};
@@ -274,5 +274,5 @@ fn decode_key_fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 fn more_than_one_row_error() -> SqlError {
-    SqlError::new(SqlState::CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression")
+    sql_error!(CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression")
 }

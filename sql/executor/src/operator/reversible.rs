@@ -8,7 +8,7 @@
 
 use std::{cmp::Ordering, mem};
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_error};
 use pg::tree::{Expr, ExprKind, is_volatile};
 use planner::plan::{Append, ColumnId, Limit, Node, NodeKind, Scalar, Values};
 use table::spill::{RecordStore, SpillSpace};
@@ -27,7 +27,7 @@ pub enum Direction {
 
 /// Returns error 55000 for a backward move that a cursor cannot make.
 pub fn forward_only() -> SqlError {
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+    sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
         .with_hint("Declare it with SCROLL option to enable backward scan.")
 }
 

@@ -17,14 +17,15 @@ use std::sync::Arc;
 
 use analyzer::{Analyzer, FunctionCall, ddl::DdlEvent};
 use pg::{
-    CallScope, Catalog, Error, Functions, ParsedStatement, Result, Rows, Runtime, SessionSnapshot, SqlState,
-    StackGuard, Statement, Value, ValueStream,
+    CallScope, Catalog, Error, Functions, ParsedStatement, Result, Rows, Runtime, SessionSnapshot, StackGuard,
+    Statement, Value, ValueStream,
     ast::Node,
     catalog::{Definition, Function, FunctionKind, MemoryCatalog, Volatility},
     column_definitions::{self, ResultColumn},
     eval::Operand,
     oid,
     oids::{INLINE_CODE, PLPGSQL, SQL},
+    pg_bail,
     tree::{self, Expr, Query},
     trigger_functions::{self, TriggerCall},
 };
@@ -268,7 +269,7 @@ impl Functions for UserFunctionExecutor {
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
         let parsed = pg::parse_within_memory(&runtime.current_session_snapshot().standard_text(text)?)?;
         let [query] = parsed.as_slice() else {
-            return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
+            pg_bail!(INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor");
         };
 
         // The query is read-only, and cannot end the transaction.

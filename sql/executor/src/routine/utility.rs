@@ -11,8 +11,9 @@ use analyzer::{
     deparse::{Deparser, Rows},
 };
 use pg::{
-    DeclareCursor, Error, Explain, Kind, ParsedStatement, Result, SqlState, Value,
+    DeclareCursor, Explain, Kind, ParsedStatement, Result, Value,
     ast::{Node, ObjectType},
+    pg_error,
     tree::{self, ExprKind, Query},
 };
 
@@ -20,7 +21,7 @@ use super::frame::CallFrame;
 
 /// Parses a text that holds one statement.
 pub(super) fn parse_single_statement(text: &str) -> Result<ParsedStatement> {
-    pg::parse(text)?.pop().ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at end of input"))
+    pg::parse(text)?.pop().ok_or_else(|| pg_error!(SYNTAX_ERROR, "syntax error at end of input"))
 }
 
 /// Returns the query within a utility statement, and its byte range in the statement's source.

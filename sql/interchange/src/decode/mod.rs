@@ -24,7 +24,7 @@ use arrow::{
 };
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     types::{Datum, FormatSettings, PgType, datetime::DAY_US, text},
 };
 
@@ -309,8 +309,7 @@ impl Formatter {
             item(self, at)?;
             pg::interrupt::step(1)?;
             if self.out.len() > MAX_TEXT_BYTES {
-                let message = format!("a nested value has more than {MAX_TEXT_BYTES} bytes");
-                return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+                sql_bail!(PROGRAM_LIMIT_EXCEEDED, "a nested value has more than {MAX_TEXT_BYTES} bytes");
             }
         }
         self.out.push(brackets[1]);
@@ -602,7 +601,7 @@ impl Formatter {
 }
 
 fn out_of_range(type_name: &str) -> SqlError {
-    SqlError::new(SqlState::DATETIME_FIELD_OVERFLOW, format!("{type_name} out of range"))
+    sql_error!(DATETIME_FIELD_OVERFLOW, "{type_name} out of range")
 }
 
 /// Converts a `count` of `unit` to microseconds, rounding to the nearest.

@@ -5,7 +5,7 @@
 
 use arrow::datatypes::DataType;
 use catalog::{
-    error::{SqlError, SqlState},
+    error::{SqlError, sql_error},
     types::PgType,
 };
 use pg::{oid, types};
@@ -62,8 +62,7 @@ impl Target {
 
     /// Returns error 42804 for a value of `data_type`, which this type does not take.
     pub(super) fn mismatch(self, data_type: &DataType) -> SqlError {
-        let message = format!("cannot cast the Arrow type {data_type} to {}", types::shown(self.type_oid));
-        SqlError::new(SqlState::DATATYPE_MISMATCH, message)
+        sql_error!(DATATYPE_MISMATCH, "cannot cast the Arrow type {data_type} to {}", types::shown(self.type_oid))
             .with_hint("Convert the values where they are written, or load them into a column of their own type.")
     }
 }

@@ -13,7 +13,7 @@ mod writer;
 
 use std::fmt::Display;
 
-use catalog::error::{SqlError, SqlState};
+use catalog::error::{SqlError, sql_error};
 
 pub use self::{reader::FileReader, received::ReceivedFile, writer::FileWriter};
 
@@ -24,8 +24,7 @@ const CREATOR: &str = "flaredb";
 const CHECKSUM_KEY: &str = "flaredb.checksum";
 
 fn damage(reason: impl Display) -> SqlError {
-    SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, "the file is damaged, or is not a Parquet file")
-        .with_detail(reason.to_string())
+    sql_error!(BAD_COPY_FILE_FORMAT, "the file is damaged, or is not a Parquet file").with_detail(reason.to_string())
 }
 
 /// Returns the value that the footer has under [`CHECKSUM_KEY`].

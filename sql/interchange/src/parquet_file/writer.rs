@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use bytes::Bytes;
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_error};
 use parquet::{
     arrow::{ArrowSchemaConverter, ArrowWriter},
     basic::{Compression, Type, ZstdLevel},
@@ -35,8 +35,7 @@ impl FileWriter {
     pub fn new(schema: &SchemaRef) -> SqlResult<Self> {
         let mut names = BTreeSet::new();
         if let Some(field) = schema.fields().iter().find(|field| !names.insert(field.name())) {
-            let message = format!("column \"{}\" specified more than once", field.name());
-            return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message)
+            return Err(sql_error!(DUPLICATE_COLUMN, "column \"{}\" specified more than once", field.name())
                 .with_hint("The columns of a Parquet file need different names."));
         }
         if names.is_empty() {

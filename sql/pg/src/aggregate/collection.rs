@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_types::{Array, Range, Value, oid};
 
 use crate::{
@@ -111,18 +111,17 @@ impl CollectingAggregate {
                 append_json(*element, value, false, runtime, text)?;
             }
             (Items::JsonObject { .. }, [Value::Null, _]) if self.result_type == oid::JSON => {
-                return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key"));
+                pg_bail!(NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key");
             }
             (Items::JsonObject { .. }, [Value::Null, _]) => {
-                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "field name must not be null"));
+                pg_bail!(INVALID_PARAMETER_VALUE, "field name must not be null");
             }
             (Items::JsonObject { text, types, keys }, [key, value]) => {
                 let mut name = String::new();
                 append_json(types[0], key, true, runtime, &mut name)?;
                 if keys.as_mut().is_some_and(|keys| !keys.insert(name.clone())) {
                     let suffix = if self.result_type == oid::JSONB { String::new() } else { format!(": {name}") };
-                    let message = format!("duplicate JSON object key value{suffix}");
-                    return Err(Error::new(SqlState::DUPLICATE_JSON_OBJECT_KEY_VALUE, message));
+                    pg_bail!(DUPLICATE_JSON_OBJECT_KEY_VALUE, "duplicate JSON object key value{suffix}");
                 }
 
                 if !(self.skips_nulls && value.is_null()) {
@@ -156,7 +155,7 @@ impl CollectingAggregate {
         };
 
         match self.bytes {
-            MAX_BYTES.. => Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the result of an aggregate exceeds 1 GB")),
+            MAX_BYTES.. => Err(pg_error!(PROGRAM_LIMIT_EXCEEDED, "the result of an aggregate exceeds 1 GB")),
             bytes if eval::is_reservation_due(before, bytes) => runtime.host().reserve(2 * bytes),
             _ => Ok(()),
         }

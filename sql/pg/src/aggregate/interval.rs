@@ -1,6 +1,6 @@
 //! `sum` and `avg` of intervals. Infinite inputs are counted apart, so that they can leave a window frame again.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_types::{Interval, Value, oid};
 
 use crate::{Runtime, eval::function::Function};
@@ -25,7 +25,7 @@ impl Default for IntervalSum {
 }
 
 fn out_of_range() -> Error {
-    Error::new(SqlState::DATETIME_VALUE_OUT_OF_RANGE, "interval out of range")
+    pg_error!(DATETIME_VALUE_OUT_OF_RANGE, "interval out of range")
 }
 
 /// Returns `sum + sign × value` for finite intervals, or `None` if that is no finite interval.

@@ -1,7 +1,7 @@
 //! Sums, averages and variances (manual, tables 9.58 and 9.59).
 
 use bigdecimal::{BigDecimal, Signed};
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_types::{Numeric, NumericSign, Value};
 
 use crate::{
@@ -307,7 +307,7 @@ impl FloatMoments {
         let distance = value * count - sum;
         let deviations = self.squared_deviations + distance * distance / (count * self.count).max(1.0);
         if (sum.is_infinite() || deviations.is_infinite()) && self.sum.is_finite() && value.is_finite() {
-            return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
+            pg_bail!(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow");
         }
         *self = FloatMoments { count, sum, squared_deviations: if sum.is_finite() { deviations } else { f64::NAN } };
         Ok(())

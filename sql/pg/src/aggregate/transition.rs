@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_types::{Value, oid};
 
 use crate::{
@@ -147,8 +147,7 @@ impl TransitionState {
         }
 
         if self.is_invertible() && self.state.is_null() {
-            let message = "moving-aggregate transition function must not return null";
-            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+            pg_bail!(NULL_VALUE_NOT_ALLOWED, "moving-aggregate transition function must not return null");
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The built-in functions and text search files that a definition may name.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 pub use rupg_pgcatalog::TOKEN_TYPES;
 use rupg_pgcatalog::builtin;
 
@@ -20,13 +20,11 @@ pub fn has_stemmer(language: &str) -> bool {
 /// Fails with 22023 or F0000 unless there is a list of stop words with this name.
 pub fn check_stop_words(name: &str) -> Result<()> {
     if !name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_')) {
-        let message = format!("invalid text search configuration file name \"{name}\"");
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        pg_bail!(INVALID_PARAMETER_VALUE, "invalid text search configuration file name \"{name}\"");
     }
 
     if !name.is_empty() && rupg_pgcatalog::stop_words(name).is_none() {
-        let message = format!("could not open stop-word file \"{name}.stop\": No such file or directory");
-        return Err(Error::new(SqlState::CONFIG_FILE_ERROR, message));
+        pg_bail!(CONFIG_FILE_ERROR, "could not open stop-word file \"{name}.stop\": No such file or directory");
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 
 use super::{
     builtin,
@@ -68,7 +68,7 @@ impl MemoryCatalog {
     }
 
     fn analysis(&self) -> Result<&dyn Catalog> {
-        self.base.as_deref().ok_or_else(|| Error::new(SqlState::INTERNAL_ERROR, "the catalog has no analyser"))
+        self.base.as_deref().ok_or_else(|| pg_error!(INTERNAL_ERROR, "the catalog has no analyser"))
     }
 }
 

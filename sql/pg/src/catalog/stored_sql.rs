@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_sql::nodes::Node;
 
 use super::aliases;
@@ -73,7 +73,7 @@ impl StoredSql {
             },
             node => node,
         };
-        node.ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, format!("invalid stored definition: {}", self.0.text)))
+        node.ok_or_else(|| pg_error!(SYNTAX_ERROR, "invalid stored definition: {}", self.0.text))
     }
 
     /// Returns the search path that the text was written under; empty if its names are bound.

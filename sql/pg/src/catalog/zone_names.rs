@@ -10,7 +10,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_types::tz;
 
 /// The most zones of one [`CustomZones`]. They take at most 20 MB.
@@ -52,7 +52,7 @@ fn admit(name: &str, role: &str, zones: &CustomZones) -> Result<()> {
     }
     let loaded_by_role = zones.values().filter(|loader| *loader == role).count();
     if loaded_by_role >= MAX_CUSTOM_ZONES - zones.len() {
-        let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different time zone rules are in use");
+        let error = pg_error!(PROGRAM_LIMIT_EXCEEDED, "too many different time zone rules are in use");
         return Err(error.with_hint("Use the name of a zone, such as Europe/Vienna, or an offset from UTC."));
     }
     if tz::load(&name).is_some() {

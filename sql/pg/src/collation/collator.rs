@@ -9,7 +9,7 @@ use std::{
 };
 
 use icu_collator::{CollationKeySink, CollatorBorrowed};
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 
 use super::{CollationDefinition, LocaleProvider};
 use crate::interrupt;
@@ -35,7 +35,7 @@ impl LocaleShares {
         let room = MAX_COLLATORS - self.0.values().sum::<usize>();
         let opened = self.0.entry(role.to_owned()).or_default();
         if *opened >= room {
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different collations are in use"));
+            pg_bail!(PROGRAM_LIMIT_EXCEEDED, "too many different collations are in use");
         }
         *opened += 1;
         Ok(())

@@ -1,6 +1,6 @@
 //! The locale of a database, from which its collation "default" follows (manual, 24.1).
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 
 use super::{Collation, CollationDefinition, Collator, DEFAULT, LetterRules, LexemeCases, LocaleProvider};
 use crate::parse::parsed::not_yet;
@@ -84,8 +84,7 @@ impl DatabaseLocale {
         of_library.iter().chain(&self.of_provider).try_for_each(|definition| Collator::admit(definition, role))?;
 
         let is_turkic = |name: &String, category: &str| {
-            let invalid =
-                |_| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("invalid {category} locale name: \"{name}\""));
+            let invalid = |_| pg_error!(WRONG_OBJECT_TYPE, "invalid {category} locale name: \"{name}\"");
             let collation =
                 Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, name)).map_err(invalid)?;
             Ok::<_, Error>(collation.collator.is_some_and(|collator| collator.is_turkic()))

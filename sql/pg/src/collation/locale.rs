@@ -211,8 +211,7 @@ impl CollationDefinition {
             LocaleProvider::Icu => format!("could not open collator for locale \"{locale}\": U_ILLEGAL_ARGUMENT_ERROR"),
             LocaleProvider::Libc => format!("could not create locale \"{locale}\": No such file or directory"),
             LocaleProvider::Builtin => {
-                let message = format!("invalid locale name \"{locale}\" for builtin provider");
-                return Error::new(SqlState::WRONG_OBJECT_TYPE, message);
+                return pg_error!(WRONG_OBJECT_TYPE, "invalid locale name \"{locale}\" for builtin provider");
             }
         };
         Error::new(SqlState::INVALID_PARAMETER_VALUE, message)

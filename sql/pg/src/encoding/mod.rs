@@ -6,7 +6,7 @@ mod table;
 
 use std::{borrow::Cow, sync::OnceLock};
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 
 use self::table::{ByteLayout, ConversionTable, push_code};
 
@@ -72,13 +72,12 @@ fn format_bytes(bytes: &[u8]) -> String {
 }
 
 fn invalid_bytes_error(encoding: &str, bytes: &[u8]) -> Error {
-    let message = format!("invalid byte sequence for encoding \"{encoding}\": {}", format_bytes(bytes));
-    Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message)
+    pg_error!(CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"{encoding}\": {}", format_bytes(bytes))
 }
 
 fn untranslatable_error(bytes: &[u8], from: &str, to: &str) -> Error {
     let character = format!("character with byte sequence {} in encoding \"{from}\"", format_bytes(bytes));
-    Error::new(SqlState::UNTRANSLATABLE_CHARACTER, format!("{character} has no equivalent in encoding \"{to}\""))
+    pg_error!(UNTRANSLATABLE_CHARACTER, "{character} has no equivalent in encoding \"{to}\"")
 }
 
 impl Encoding {
@@ -91,8 +90,7 @@ impl Encoding {
             ("UTF8", _) => EncodingKind::Utf8,
             ("SQL_ASCII", _) => EncodingKind::Unconverted,
             _ => {
-                let message = format!("the encoding {name} is not supported yet");
-                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                pg_bail!(FEATURE_NOT_SUPPORTED, "the encoding {name} is not supported yet");
             }
         })))
     }

@@ -1,7 +1,7 @@
 //! Compiles an analysed expression to a [`CompiledExpr`], and arranges caching for subexpressions that are the same for all
 //! rows.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_func::Session;
 use rupg_pgcatalog::builtin;
 use rupg_types::{USECS_PER_DAY, Value, oid};
@@ -126,8 +126,7 @@ impl<'a> Compiler<'a> {
 
     fn compile_call(self, call: &Func, result: u32) -> Result<CompiledExpr> {
         if call.retset {
-            let message = "set-valued function called in context that cannot accept a set";
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "set-valued function called in context that cannot accept a set");
         }
 
         if let Some(([left, right], collator, test)) = Collator::of_comparison(call) {

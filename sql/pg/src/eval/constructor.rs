@@ -46,10 +46,10 @@ fn make_array(values: Vec<Value>) -> Value {
 /// Appends an array as a subarray of `stack`, which has one more dimension.
 pub(crate) fn append_subarray(stack: &mut Array<Value>, value: Value) -> Result<()> {
     let Value::Array(array) = value else {
-        return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays"));
+        pg_bail!(NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays");
     };
 
-    let refuse = |message| Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, format!("cannot accumulate {message}")));
+    let refuse = |message| Err(pg_error!(ARRAY_SUBSCRIPT_ERROR, "cannot accumulate {message}"));
     match stack.dims.split_first_mut() {
         Some((outer, inner)) if *inner == *array.dims => outer.len += 1,
         Some(_) => return refuse("arrays of different dimensionality"),
@@ -76,8 +76,7 @@ fn make_nested_array(arrays: Vec<Value>) -> Result<Value> {
     }
 
     if arrays.windows(2).any(|pair| shape(&pair[0]) != shape(&pair[1])) {
-        let message = "multidimensional arrays must have array expressions with matching dimensions";
-        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
+        pg_bail!(ARRAY_SUBSCRIPT_ERROR, "multidimensional arrays must have array expressions with matching dimensions");
     }
 
     let mut stack = Box::new(Array::empty());

@@ -76,7 +76,7 @@ impl Constraints {
         let catalog = catalog::catalog_of_type(self.domain);
         let name = crate::kernel::format_type(&*catalog, &runtime.schemas(), self.domain, None);
         let mut error = match check {
-            None => Error::new(SqlState::NOT_NULL_VIOLATION, format!("domain {name} does not allow null values")),
+            None => pg_error!(NOT_NULL_VIOLATION, "domain {name} does not allow null values"),
             Some(check) => {
                 let message = format!("value for domain {name} violates check constraint \"{check}\"");
                 Error::new(SqlState::CHECK_VIOLATION, message).with_object(Object::Constraint, check)

@@ -45,10 +45,7 @@ pub fn incomparable_field(value: &Value) -> Option<(u32, Value)> {
 
 /// Builds the error (42883) for a comparison that has reached a field of a type without an order.
 pub fn no_comparison(type_oid: u32) -> Error {
-    Error::new(
-        SqlState::UNDEFINED_FUNCTION,
-        format!("could not identify a comparison function for type {}", format_type(type_oid)),
-    )
+    pg_error!(UNDEFINED_FUNCTION, "could not identify a comparison function for type {}", format_type(type_oid))
 }
 
 pub(super) fn is_unordered(type_oid: u32) -> bool {

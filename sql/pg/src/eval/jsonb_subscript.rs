@@ -1,6 +1,6 @@
 //! Assignments to subscripts of `jsonb`, such as `value['key'][0]` (manual, 8.14.5).
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_types::Value;
 
 use super::{
@@ -23,8 +23,7 @@ impl Compiler<'_> {
             let keys = eval_all(&keys, scope)?;
             let text = |key: &Value| key.as_i64().map(|at| at.to_string()).or_else(|| key.as_str().map(str::to_owned));
             let Some(path) = keys.iter().map(text).collect::<Option<Vec<_>>>() else {
-                let message = "jsonb subscript in assignment must not be null";
-                return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+                pg_bail!(NULL_VALUE_NOT_ALLOWED, "jsonb subscript in assignment must not be null");
             };
 
             let empty = if matches!(keys.first(), Some(Value::Int4(_))) { "[]" } else { "{}" };

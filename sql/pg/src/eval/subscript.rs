@@ -47,9 +47,7 @@ impl Subscripts<i32> {
             (Value::Null, _) => Ok(Value::Null),
             (Value::Array(array), Some(lower)) => Ok(Value::Array(Box::new(slice(array, lower, &self.upper)?))),
             (Value::Array(array), None) => element(array, &self.upper).map_or(Ok(Value::Null), copy_of),
-            (_, Some(_)) => {
-                Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "slices of fixed-length arrays not implemented"))
-            }
+            (_, Some(_)) => Err(pg_error!(FEATURE_NOT_SUPPORTED, "slices of fixed-length arrays not implemented")),
             (fixed, None) => Ok(element(&fixed_length_to_array(fixed), &self.upper).cloned().unwrap_or(Value::Null)),
         }
     }
@@ -73,8 +71,7 @@ impl Subscripts<i32> {
         let (mut bytes, new) = match (container, source) {
             (container @ Value::Null, _) | (container, Value::Null) => return Ok(container),
             _ if self.lower.is_some() => {
-                let message = "updates on slices of fixed-length arrays not implemented";
-                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                pg_bail!(FEATURE_NOT_SUPPORTED, "updates on slices of fixed-length arrays not implemented");
             }
             (Value::Bytea(bytes), Value::Float8(number)) => (bytes, number.to_be_bytes().to_vec()),
             (Value::Bytea(bytes), Value::Bytea(point)) if !point.is_empty() => (bytes, point),
@@ -226,10 +223,7 @@ impl Compiler<'_> {
         Ok(CompiledExpr::computation(move |scope| {
             let container = container.value(scope)?;
             let Some(bounds) = bounds.evaluate(scope)? else {
-                return Err(Error::new(
-                    SqlState::NULL_VALUE_NOT_ALLOWED,
-                    "array subscript in assignment must not be null",
-                ));
+                pg_bail!(NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null");
             };
 
             let old = if reads_old { bounds.fetch(&container)? } else { Value::Null };

@@ -44,7 +44,7 @@ impl Compiler<'_> {
     /// Compiles XMLTABLE to an expression that gives the array of its rows, or NULL for a NULL document.
     pub fn xml_table(self, table: &XmlTable) -> Result<CompiledExpr> {
         if table.namespaces.iter().any(|(prefix, _)| prefix.is_none()) {
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "DEFAULT namespace is not supported"));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "DEFAULT namespace is not supported");
         }
 
         let optional = |expr: &Option<Expr>| expr.as_ref().map(|expr| self.compile(expr)).transpose();
@@ -114,7 +114,7 @@ fn apply_to_texts(call: &XmlExpr, operands: &[Value], runtime: &Runtime<'_>) -> 
         }
         (_, Some(text)) if call.indent => Value::Text(indent(text, call.document)?),
         (_, Some(text)) if call.document && !is_document(text)? => {
-            return Err(Error::new(SqlState::NOT_AN_XML_DOCUMENT, "not an XML document"));
+            pg_bail!(NOT_AN_XML_DOCUMENT, "not an XML document");
         }
         (_, Some(text)) => Value::text(text),
     })
@@ -135,7 +135,7 @@ impl CompiledXmlTable {
 
         let mut text = |operand: &CompiledExpr, description: &str| match operand.value(scope)? {
             Value::Text(text) => Ok(text),
-            _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{description} must not be null"))),
+            _ => Err(pg_error!(NULL_VALUE_NOT_ALLOWED, "{description} must not be null")),
         };
         let uris = self.uris.iter().map(|uri| text(uri, "namespace URI")).collect::<Result<Vec<_>>>()?;
         let row_path = text(&self.row_path, "row filter expression")?;
@@ -188,8 +188,7 @@ impl CompiledXmlTable {
         };
 
         if column.not_null && value.is_null() {
-            let message = format!("null is not allowed in column \"{}\"", column.name);
-            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+            pg_bail!(NULL_VALUE_NOT_ALLOWED, "null is not allowed in column \"{}\"", column.name);
         }
         Ok(value)
     }

@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 
 /// The context that a statement inherits from the functions and triggers that it runs in. The default value is that of
 /// a statement sent by the client.
@@ -125,6 +125,6 @@ impl CallScope {
         if matches!(self.snapshot, SnapshotChoice::Fresh) {
             return Ok(());
         }
-        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{command} is not allowed in a non-volatile function")))
+        Err(pg_error!(FEATURE_NOT_SUPPORTED, "{command} is not allowed in a non-volatile function"))
     }
 }

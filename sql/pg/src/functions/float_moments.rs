@@ -1,7 +1,7 @@
 //! `float8_combine`, which merges two states of the statistical aggregates over floats. A state is an array of the
 //! count, the sum, and the sum of squared deviations from the mean.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_types::{Array, Value};
 
@@ -34,7 +34,7 @@ pub(crate) fn combine(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     };
 
     if (1..3).any(|at| merged[at].is_infinite() && !one[at].is_infinite() && !other[at].is_infinite()) {
-        return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
+        pg_bail!(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow");
     }
     Ok(Value::Array(Box::new(Array::one(merged.into_iter().map(|moment| Some(Value::Float8(moment))).collect()))))
 }

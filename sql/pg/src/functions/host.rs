@@ -2,7 +2,7 @@
 
 use std::{any::Any, cell::OnceCell, sync::Arc};
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_types::Value;
 
 use crate::{
@@ -208,7 +208,7 @@ pub(crate) fn listening_channels(_: &[Value], host: &dyn Host) -> Result<Vec<Val
 /// Returns the error "invalid transaction termination" (2D000), for a COMMIT or ROLLBACK in a procedure that may not
 /// end the transaction.
 pub fn invalid_termination() -> Error {
-    Error::new(SqlState::INVALID_TRANSACTION_TERMINATION, "invalid transaction termination")
+    pg_error!(INVALID_TRANSACTION_TERMINATION, "invalid transaction termination")
 }
 
 /// Returns whether an error with this SQLSTATE is caused by the row that a query was computing. Lost connections,
@@ -221,7 +221,7 @@ pub fn is_about_row(state: &str) -> bool {
 pub struct NoHost;
 
 fn unsupported_here<T>(description: &str) -> Result<T> {
-    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{description} in this place is not supported yet")))
+    Err(pg_error!(FEATURE_NOT_SUPPORTED, "{description} in this place is not supported yet"))
 }
 
 impl Host for NoHost {

@@ -224,8 +224,7 @@ impl RecordPopulator<'_> {
     ) -> Result<Value> {
         if object.kind() != Kind::Object {
             let kind = if object.kind() == Kind::Array { "an array" } else { "a scalar" };
-            let message = format!("cannot call populate_composite on {kind}");
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            pg_bail!(INVALID_PARAMETER_VALUE, "cannot call populate_composite on {kind}");
         }
         let _guard = StackGuard::enter()?;
 
@@ -334,7 +333,7 @@ impl RecordPopulator<'_> {
 
         let length = std::mem::take(&mut elements.element_counts[level - 1]);
         if elements.lengths[level - 1].is_some_and(|expected| expected != length) {
-            return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "malformed JSON array")
+            return Err(pg_error!(INVALID_TEXT_REPRESENTATION, "malformed JSON array")
                 .with_detail("Multidimensional arrays must have sub-arrays with matching dimensions."));
         }
         elements.lengths[level - 1] = Some(length);
@@ -350,6 +349,6 @@ impl ArrayReader<'_> {
             0 => format!("See the value of key \"{}\".", self.key),
             _ => format!("See the array element {places} of key \"{}\".", self.key),
         };
-        Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "expected JSON array").with_hint(hint)
+        pg_error!(INVALID_TEXT_REPRESENTATION, "expected JSON array").with_hint(hint)
     }
 }

@@ -15,7 +15,7 @@ use rupg_types::{
 };
 
 use crate::{
-    Host, SqlState,
+    Host,
     catalog::{
         self, Catalog,
         builtin::{OidCache, own_rows},
@@ -669,7 +669,7 @@ impl CallEnvironment<'_> {
         let Some(Value::Oid(oid)) = arguments.first() else { return Ok(Value::Null) };
         let relation = self.catalog.relation(*oid);
         let (schema, relation) = (relation.and_then(|row| Some((self.catalog.schema(row.namespace)?, row))))
-            .ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")))?;
+            .ok_or_else(|| pg_error!(UNDEFINED_TABLE, "relation with OID {oid} does not exist"))?;
         run(self.host, &schema.name, &relation.name).map(Value::Int8)
     }
 }

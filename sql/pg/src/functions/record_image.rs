@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_types::{Record, Value, format_type, oid};
 
 use crate::parse::parsed::not_yet;
@@ -30,10 +30,10 @@ fn first_difference<'a>(left: &'a Record, right: &'a Record) -> Result<Option<(u
     for (number, ((left_type, left), (right_type, right))) in (1..).zip(lefts.zip(rights)) {
         if left_type != right_type {
             let [left_type, right_type] = [left_type, right_type].map(format_type);
-            let message = format!(
+            pg_bail!(
+                DATATYPE_MISMATCH,
                 "cannot compare dissimilar column types {left_type} and {right_type} at record column {number}"
             );
-            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
         if !is_identical(left_type, left, right)? {
             return Ok(Some((left_type, left, right)));
@@ -41,8 +41,7 @@ fn first_difference<'a>(left: &'a Record, right: &'a Record) -> Result<Option<(u
     }
 
     if left.types.len() != right.types.len() {
-        let message = "cannot compare record types with different numbers of columns";
-        return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        pg_bail!(DATATYPE_MISMATCH, "cannot compare record types with different numbers of columns");
     }
     Ok(None)
 }

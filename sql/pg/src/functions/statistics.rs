@@ -39,7 +39,7 @@ pub fn mcv_list(items: &[McvItem]) -> Value {
 /// Answers a call that would restore dumped statistics with false and a warning. The planner estimates from a sample of
 /// the rows, which a dump does not have.
 fn decline_restored(host: &dyn crate::Host) -> Value {
-    let warning = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "statistics are not restored in FlareDB");
+    let warning = pg_error!(FEATURE_NOT_SUPPORTED, "statistics are not restored in FlareDB");
     host.notice(warning.with_hint("Run ANALYZE."));
     Value::Bool(false)
 }

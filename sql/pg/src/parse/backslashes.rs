@@ -74,13 +74,10 @@ pub fn escape_warnings(text: &str) -> impl Iterator<Item = Error> {
             Some('\\') => (r"\\", r"Use the escape string syntax for backslashes, e.g., E'\\'."),
             _ => ("escape", r"Use the escape string syntax for escapes, e.g., E'\r\n'."),
         };
-        Error::new(
-            SqlState::NONSTANDARD_USE_OF_ESCAPE_CHARACTER,
-            format!("nonstandard use of {what} in a string literal"),
-        )
-        .with_level(Level::Warning)
-        .with_hint(hint)
-        .with_position(Some(constant.span.start))
+        pg_error!(NONSTANDARD_USE_OF_ESCAPE_CHARACTER, "nonstandard use of {what} in a string literal")
+            .with_level(Level::Warning)
+            .with_hint(hint)
+            .with_position(Some(constant.span.start))
     })
 }
 

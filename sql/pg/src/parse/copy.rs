@@ -1,6 +1,6 @@
 //! The parsed form of COPY: the table or query, and the options as written.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_sql::{
     Lexer, character,
     nodes::{CopyStmt, DefElem, Node},
@@ -60,9 +60,7 @@ impl RawCopyOption {
     /// Returns the argument as text. Fails with 42601 if there is none.
     pub fn text(&self) -> Result<String> {
         match &self.value {
-            CopyOptionValue::Nothing => {
-                Err(Error::new(SqlState::SYNTAX_ERROR, format!("{} requires a parameter", self.name)))
-            }
+            CopyOptionValue::Nothing => Err(pg_error!(SYNTAX_ERROR, "{} requires a parameter", self.name)),
             CopyOptionValue::Text(text) => Ok(text.clone()),
             CopyOptionValue::All => Ok("*".to_owned()),
             CopyOptionValue::Names(names) => Ok(names.join(".")),
@@ -81,7 +79,7 @@ impl RawCopyOption {
 
     /// Like [`Self::as_boolean`], but fails with 42601 if the argument is no boolean.
     pub fn boolean(&self) -> Result<bool> {
-        let invalid = || Error::new(SqlState::SYNTAX_ERROR, format!("{} requires a Boolean value", self.name));
+        let invalid = || pg_error!(SYNTAX_ERROR, "{} requires a Boolean value", self.name);
         self.as_boolean().ok_or_else(invalid)
     }
 }

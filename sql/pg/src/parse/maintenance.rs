@@ -66,7 +66,7 @@ impl Reindex {
                 "verbose" => {}
                 "tablespace" => return Err(not_yet("REINDEX with TABLESPACE")),
                 other => {
-                    return Err(Error::new(SqlState::SYNTAX_ERROR, format!("unrecognized REINDEX option \"{other}\"")));
+                    pg_bail!(SYNTAX_ERROR, "unrecognized REINDEX option \"{other}\"");
                 }
             }
         }
@@ -231,7 +231,7 @@ impl Maintenance {
                     .collect();
                 maintenance("CLUSTER", targets.is_empty().then_some("CLUSTER"), targets)
             }
-            _ => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "such a statement is not supported yet")),
+            _ => Err(pg_error!(FEATURE_NOT_SUPPORTED, "such a statement is not supported yet")),
         }
     }
 }

@@ -52,7 +52,7 @@ pub fn parse_count() -> u64 {
 /// Parses the name of a type, such as `varchar(3)[]`. Fails with 42601 if the text is something else, and with 53200 if
 /// it is too long for the memory.
 pub fn type_name(text: &str) -> Result<rupg_sql::nodes::TypeName> {
-    let invalid = || Error::new(SqlState::SYNTAX_ERROR, format!("invalid type name \"{text}\""));
+    let invalid = || pg_error!(SYNTAX_ERROR, "invalid type name \"{text}\"");
     if text.trim().is_empty() {
         return Err(invalid());
     }
@@ -304,7 +304,7 @@ pub fn name_of(parts: &[Option<Node>]) -> (Option<String>, String) {
 
 /// Returns the error 0A000, "… is not supported yet".
 pub fn not_yet(description: &str) -> Error {
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{description} is not supported yet"))
+    pg_error!(FEATURE_NOT_SUPPORTED, "{description} is not supported yet")
 }
 
 /// Quotes a name where `quote_ident` would, for example if it is a reserved word.

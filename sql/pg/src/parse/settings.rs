@@ -1,6 +1,6 @@
 //! SET and RESET: the statements, and the clauses in the definitions of roles, databases and functions.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_sql::nodes::{A_Const, Node, TransactionStmtKind, TypeCast, VariableSetKind, VariableSetStmt};
 
 use crate::parse::parsed::{ParsedStatement, not_yet, quoted};
@@ -76,7 +76,7 @@ impl Assignment {
         let name = set.name.as_deref().unwrap_or_default();
         let is_list = || NAME_LISTS.iter().chain(&OTHER_LISTS).any(|list| list.eq_ignore_ascii_case(name));
         if set.args.len() > 1 && !is_list() {
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("SET {name} takes only one argument")));
+            pg_bail!(INVALID_PARAMETER_VALUE, "SET {name} takes only one argument");
         }
 
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
@@ -90,7 +90,7 @@ impl Assignment {
             (_, Some(Node::String(text) | Node::Float(text))) => Ok(text.to_string()),
             (_, Some(Node::Integer(number))) => Ok(number.to_string()),
             (Node::TypeCast(interval), _) => zone_interval(interval).ok_or_else(|| not_yet("this form of SET")),
-            _ => Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"NULL\"")),
+            _ => Err(pg_error!(SYNTAX_ERROR, "syntax error at or near \"NULL\"")),
         };
         let words = set.args.iter().flatten().map(word).collect::<Result<Vec<String>>>()?;
         Ok(Assignment { value: (!words.is_empty()).then(|| words.join(", ")), name })

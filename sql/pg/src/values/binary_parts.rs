@@ -1,6 +1,6 @@
 //! Rebuilds a value's binary form with other bytes for the scalars inside its arrays, rows and ranges.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin::{self, TypeRow};
 use rupg_types::oid;
 
@@ -23,7 +23,7 @@ pub(super) enum BinaryLayout {
 }
 
 pub(super) fn malformed_error() -> Error {
-    Error::new(SqlState::INVALID_BINARY_REPRESENTATION, "incorrect binary data format")
+    pg_error!(INVALID_BINARY_REPRESENTATION, "incorrect binary data format")
 }
 
 pub(super) fn layout(type_oid: u32) -> Result<BinaryLayout> {

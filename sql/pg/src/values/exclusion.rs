@@ -173,11 +173,8 @@ impl Element<'_> {
         };
 
         if operator.row.commutator != operator.oid() {
-            return Err(Error::new(
-                SqlState::WRONG_OBJECT_TYPE,
-                format!("operator {} is not commutative", operator.signature_text()),
-            )
-            .with_detail("Only commutative operators can be used in exclusion constraints."));
+            return Err(pg_error!(WRONG_OBJECT_TYPE, "operator {} is not commutative", operator.signature_text())
+                .with_detail("Only commutative operators can be used in exclusion constraints."));
         }
         Ok(operator)
     }

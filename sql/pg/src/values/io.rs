@@ -78,7 +78,7 @@ impl ScalarConversion for ReceiveCost<'_> {
     fn convert_scalar(&self, scalar_type: &TypeRow, bytes: &[u8], _: &mut Vec<u8>) -> Result<()> {
         // Such a value names its own type, so it would hide its parts and its levels.
         if scalar_type.oid == oid::ANYARRAY {
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot accept a value of type anyarray"));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "cannot accept a value of type anyarray");
         }
 
         let cost = type_io::receive_cost(scalar_type, bytes, self.type_mod, self.runtime);

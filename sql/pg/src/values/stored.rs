@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_pgcatalog::builtin::{self, TypeRow};
 use rupg_types::{Array, Range, Record, Recv, Value, oid};
 
@@ -84,8 +84,7 @@ impl ScalarConversion for OidsToNames {
         let enum_type = catalog::type_of(scalar_type.oid);
         let labels = enum_type.as_ref().and_then(|row| row.labels()).unwrap_or_default();
         let Some(entry) = labels.iter().find(|entry| entry.oid == label) else {
-            let message = format!("invalid internal value for enum: {label}");
-            return Err(Error::new(SqlState::INVALID_BINARY_REPRESENTATION, message));
+            pg_bail!(INVALID_BINARY_REPRESENTATION, "invalid internal value for enum: {label}");
         };
         out.extend_from_slice(entry.label.as_bytes());
         Ok(())

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_bail, sql_error};
 
 use super::{
     Engine, JoinOrder, JoinStrategy, Piece, QualifiedName, Rule, ScanMethod, ScanRule, Target, join_order::Group,
@@ -60,13 +60,12 @@ fn list_text(items: &[Item]) -> String {
 }
 
 fn malformed(problem: impl fmt::Display) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("malformed plan advice: {problem}"))
+    sql_error!(INVALID_PARAMETER_VALUE, "malformed plan advice: {problem}")
 }
 
 pub(super) fn pieces(text: &str) -> SqlResult<Vec<Piece>> {
     if text.len() > MAX_BYTES {
-        let message = format!("plan advice has at most {MAX_BYTES} bytes");
-        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        sql_bail!(PROGRAM_LIMIT_EXCEEDED, "plan advice has at most {MAX_BYTES} bytes");
     }
 
     let mut parser = Parser { rest: text };
@@ -231,8 +230,7 @@ impl Parser<'_> {
     /// Parses one or more items, and the sign `close` after them.
     fn list(&mut self, close: char, depth: usize) -> SqlResult<Vec<Item>> {
         if depth > MAX_DEPTH {
-            let message = format!("plan advice has at most {MAX_DEPTH} levels of lists");
-            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+            sql_bail!(PROGRAM_LIMIT_EXCEEDED, "plan advice has at most {MAX_DEPTH} levels of lists");
         }
 
         let mut items = vec![self.item(depth)?];

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, mem, rc::Rc};
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_error};
 use pg::{
     eval::{self, SortOrder},
     tree::{self, CastForm, Expr, ExprKind, Frame, Func, FuncForm, Query, SortGroup},
@@ -278,5 +278,5 @@ pub(super) fn check_comparable<'k>(
 }
 
 pub(super) fn cannot_implement_error(clause: &str, detail: &str) -> SqlError {
-    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("could not implement {clause}")).with_detail(detail)
+    sql_error!(FEATURE_NOT_SUPPORTED, "could not implement {clause}").with_detail(detail)
 }

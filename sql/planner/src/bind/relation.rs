@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use catalog::{
     Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
 };
 use pg::{
     Value, oid,
@@ -65,8 +65,7 @@ impl Binder<'_, '_> {
                 if let (Some(_), JoinTree::System(SystemScan { relation: SystemRelation::Sequence(sequence), .. })) =
                     (mark, &tree)
                 {
-                    let message = format!("cannot lock rows in sequence \"{}\"", sequence.name);
-                    return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+                    sql_bail!(WRONG_OBJECT_TYPE, "cannot lock rows in sequence \"{}\"", sequence.name);
                 }
 
                 scope.virtual_columns = self.state.virtual_columns(relation.oid)?;

@@ -1,7 +1,7 @@
 //! Plans the joins under FOR UPDATE, UPDATE and DELETE. If locking finds a newer version of a row, the WHERE and join
 //! conditions are rechecked on that version (EvalPlanQual).
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlResult, sql_error};
 use pg::tree::{Expr, LockStrength};
 
 use crate::{
@@ -122,6 +122,5 @@ pub(super) fn check_outer_joins(tree: &JoinTree, marks: &[RowMark]) -> SqlResult
         Some(LockStrength::NoKeyUpdate) => "FOR NO KEY UPDATE",
         Some(LockStrength::Update) => "FOR UPDATE",
     };
-    let message = format!("{clause} cannot be applied to the nullable side of an outer join");
-    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+    Err(sql_error!(FEATURE_NOT_SUPPORTED, "{clause} cannot be applied to the nullable side of an outer join"))
 }

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use catalog::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     store::commit,
 };
 use gateway::liveness::{Liveness, LivenessRule, SessionList};
@@ -64,7 +64,7 @@ pub async fn limits(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Slo
 
 /// Returns the error 42704 for a slot that does not exist.
 pub fn missing(name: &str) -> SqlError {
-    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("replication slot \"{name}\" does not exist"))
+    sql_error!(UNDEFINED_OBJECT, "replication slot \"{name}\" does not exist")
 }
 
 /// Returns the slot `name` as `txn` sees it.
@@ -191,7 +191,7 @@ pub async fn create(client: &Client, slot: &Slot) -> SqlResult<()> {
                 Some(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
             }
             None if slots.len() >= MAX_SLOTS => Some(
-                SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "all replication slots are in use")
+                sql_error!(CONFIGURATION_LIMIT_EXCEEDED, "all replication slots are in use")
                     .with_hint(format!("A cluster has at most {MAX_SLOTS} slots. Drop one.")),
             ),
             None => None,

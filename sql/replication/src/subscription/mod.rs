@@ -17,7 +17,7 @@ pub mod stream;
 
 use catalog::{
     CatalogSnapshot, Database, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     summary::Feature,
 };
 
@@ -34,8 +34,7 @@ pub fn local_table<'a>(catalog: &'a CatalogSnapshot, schema: &str, name: &str) -
     match catalog.table(schema, name).filter(|table| table.family.materialized.is_none()) {
         Some(table) => Ok(table),
         None if catalog.has_relation(schema, name) => {
-            let message = format!("cannot use relation \"{schema}.{name}\" as logical replication target");
-            Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
+            Err(sql_error!(WRONG_OBJECT_TYPE, "cannot use relation \"{schema}.{name}\" as logical replication target"))
         }
         None => {
             let message = format!("logical replication target relation \"{schema}.{name}\" does not exist");

@@ -15,7 +15,7 @@
 use bytes::Bytes;
 use catalog::{
     SessionRef,
-    error::{Redaction, SqlError, SqlResult, SqlState},
+    error::{Redaction, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     store::REPLICATION_ORIGINS,
 };
 use gateway::liveness::{LivenessRule, is_alive};
@@ -149,8 +149,7 @@ impl Origin {
 
     /// Returns error 55006 for an origin that another session holds.
     fn in_use_error(&self, holder: SessionRef) -> SqlError {
-        let message = format!("replication origin with ID {} is already active for PID {}", self.id, holder.pid);
-        SqlError::new(SqlState::OBJECT_IN_USE, message)
+        sql_error!(OBJECT_IN_USE, "replication origin with ID {} is already active for PID {}", self.id, holder.pid)
     }
 
     /// Returns the last holder, whose session has ended. Fails with 55006 if it has not.
@@ -195,8 +194,7 @@ impl Origin {
     pub async fn advance(&self, txn: &Txn, holder: SessionRef, remote: Lsn) -> SqlResult<()> {
         let mut progress = self.progress_or_default(records::lock(txn, &self.key(PROGRESS)).await?);
         if progress.holder != Some(holder) {
-            let message = format!("replication origin \"{}\" was taken over by another session", self.name);
-            return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
+            sql_bail!(OBJECT_IN_USE, "replication origin \"{}\" was taken over by another session", self.name);
         }
 
         if remote.0 > progress.remote_lsn {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_bail};
 
 use crate::Lsn;
 
@@ -271,8 +271,7 @@ fn copy_statement(
     }
 
     let Some((_, columns)) = publications.values().next() else {
-        let message = format!("table \"{schema}.{name}\" not found on publisher");
-        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        sql_bail!(UNDEFINED_OBJECT, "table \"{schema}.{name}\" not found on publisher");
     };
     if publications.values().any(|(_, other)| other != columns) {
         let message =

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_error};
 use pg::Operation;
 use pg_walstream::{ColumnData, ColumnInfo, LogicalReplicationMessage, LogicalReplicationParser, TupleData};
 
@@ -96,7 +96,7 @@ pub struct Stream {
 }
 
 fn protocol_violation(description: impl std::fmt::Display) -> SqlError {
-    SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("invalid logical replication message: {description}"))
+    sql_error!(PROTOCOL_VIOLATION, "invalid logical replication message: {description}")
 }
 
 fn unix_us(time: i64) -> u64 {

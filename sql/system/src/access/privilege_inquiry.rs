@@ -7,7 +7,7 @@ use analyzer::ddl::RoleName;
 use catalog::{
     Address, CatalogSnapshot,
     access::{Class, Securable, all_privileges, roles},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     oids,
     role::acl::{self, HeldPrivileges, Privileges},
     types::Datum,
@@ -98,8 +98,7 @@ fn parse_privileges(list: &Datum, privilege_named: impl Fn(&str) -> Option<Privi
     for item in list.as_str().split(',').map(str::trim) {
         let upper = item.to_ascii_uppercase();
         let option = upper.strip_suffix(" WITH GRANT OPTION").or_else(|| upper.strip_suffix(" WITH ADMIN OPTION"));
-        let unknown =
-            || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{item}\""));
+        let unknown = || sql_error!(INVALID_PARAMETER_VALUE, "unrecognized privilege type: \"{item}\"");
         let privilege = privilege_named(option.unwrap_or(&upper)).ok_or_else(unknown)?;
 
         if option.is_some() {
@@ -169,7 +168,7 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
     let has_column = |number: u32| has(catalog.held_on_column(role, &object, number));
     Ok(match (word, &rest[1]) {
         ("sequence", _) if object.class != class => {
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", object.name)));
+            sql_bail!(WRONG_OBJECT_TYPE, "\"{}\" is not a sequence", object.name);
         }
         // The type is a relation's row type, which has no ACL. Everyone has USAGE on it, and only the owner has the
         // grant option.

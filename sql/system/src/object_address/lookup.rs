@@ -5,7 +5,7 @@ use std::sync::Arc;
 use analyzer::ddl::ObjectReference;
 use catalog::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::PG_CATALOG,
     oids,
     role::acl,
@@ -160,8 +160,7 @@ impl NameResolver<'_> {
             }
             [database, _, _] if *database != catalog.own_database().name => {
                 let display_name = if is_relation { format!("\"{whole}\"") } else { whole };
-                let message = format!("cross-database references are not implemented: {display_name}");
-                Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+                Err(sql_error!(FEATURE_NOT_SUPPORTED, "cross-database references are not implemented: {display_name}"))
             }
             [schema, name] | [_, schema, name] => {
                 let schema = catalog.securable_schema(catalog.searched().meant(schema))?;
@@ -219,8 +218,7 @@ impl NameResolver<'_> {
         let row = self.resolve_relation(names)?;
         if RELATION_KINDS.iter().any(|(noun, letters)| *noun == kind && !letters.contains(&row.letter("relkind"))) {
             let article = if kind == "index" { "an" } else { "a" };
-            let message = format!("\"{}\" is not {article} {kind}", row.text("relname"));
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+            sql_bail!(WRONG_OBJECT_TYPE, "\"{}\" is not {article} {kind}", row.text("relname"));
         }
         Ok(Address::relation(row.oid("oid")))
     }
@@ -300,7 +298,7 @@ impl NameResolver<'_> {
             if list.is_empty() && kind == "aggregate" { "*" } else { list.as_str() }
         );
         let Some(routine) = routine else {
-            return Err(SqlError::new(SqlState::UNDEFINED_FUNCTION, format!("{kind} {text} does not exist")));
+            sql_bail!(UNDEFINED_FUNCTION, "{kind} {text} does not exist");
         };
 
         let message = match (kind, routine.letter("prokind")) {
@@ -357,8 +355,7 @@ impl NameResolver<'_> {
 
         let rows = self.visible_rows(table, [name.as_str(), schema.as_str()], names)?;
         let Some(row) = rows.iter().find(|row| row.oid(&method_column) == oid) else {
-            let message = format!("{noun} \"{}\" does not exist for access method \"{method}\"", names.join("."));
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+            sql_bail!(UNDEFINED_OBJECT, "{noun} \"{}\" does not exist for access method \"{method}\"", names.join("."));
         };
         Ok(Address::new(class_of(table), row.oid("oid")))
     }

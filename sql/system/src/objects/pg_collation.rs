@@ -2,7 +2,7 @@
 
 use catalog::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
     name::PG_CATALOG,
     oids,
     system_table::{SystemTable, int4, oid, text, truth},
@@ -80,8 +80,7 @@ pub(crate) fn database_version(snapshot: &CatalogSnapshot, database: u32) -> Dat
 
 /// Implements `pg_collation_actual_version`. Fails with 42704 for an unknown oid.
 pub(crate) fn actual_version(snapshot: &CatalogSnapshot, collation: u32) -> SqlResult<Datum> {
-    let unknown =
-        || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("collation with OID {collation} does not exist"));
+    let unknown = || sql_error!(UNDEFINED_OBJECT, "collation with OID {collation} does not exist");
     let rules = snapshot.collation(collation).ok_or_else(unknown)?.rules;
     Ok(version(rules.collator.is_some() && collation != oids::DEFAULT_COLLATION))
 }

@@ -35,7 +35,7 @@ use catalog::{
     TableDescriptor,
     binding::Clause,
     descriptor::{ExpressionIndex, IndexColumn, IndexDescriptor, IndexEntryKind, KeyOrder, PRIMARY_INDEX},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     foreign_key::Deferral,
     types::{ColumnType, Datum, PgType, values},
 };
@@ -804,7 +804,7 @@ impl IndexCodec {
     /// Returns error XX001 for an entry whose row does not exist.
     pub fn dangling(&self) -> SqlError {
         let name = &self.descriptor.name;
-        SqlError::new(SqlState::DATA_CORRUPTED, format!("index \"{name}\" has an entry without a row"))
+        sql_error!(DATA_CORRUPTED, "index \"{name}\" has an entry without a row")
     }
 
     /// Decodes the column values of an entry's key, in index order.
@@ -868,7 +868,7 @@ fn label(text: &str, table: &TableDescriptor) -> String {
 }
 
 fn corrupt(description: &str) -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, format!("an index entry does not decode: {description}"))
+    sql_error!(DATA_CORRUPTED, "an index entry does not decode: {description}")
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     ColumnDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     types::{
         Datum, PgType, Text,
         binary::{self, BinaryNumeric},
@@ -128,7 +128,7 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
 }
 
 fn corrupt() -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, "a key does not decode by its table's descriptor")
+    sql_error!(DATA_CORRUPTED, "a key does not decode by its table's descriptor")
 }
 
 /// Appends a column's value to a key. The datum must be of the column's type, and may be NULL only if the column is

@@ -17,7 +17,7 @@
 use bytes::Bytes;
 use catalog::{
     TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     types::{Datum, PgType},
 };
 use pg::{
@@ -109,7 +109,7 @@ impl Locator {
 
 /// Returns error 54000 for a `ctid` that is only a hash of its row, and so may match more than one row.
 pub fn ambiguous() -> SqlError {
-    SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "ctid does not identify the rows of this table")
+    sql_error!(PROGRAM_LIMIT_EXCEEDED, "ctid does not identify the rows of this table")
         .with_hint("Use the primary key.")
 }
 

@@ -23,7 +23,7 @@
 
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     types::{
         ColumnType, Datum, Decimal, PgType, Text,
         binary::{self, BinaryNumeric},
@@ -53,7 +53,7 @@ const FETCHED: u64 = 6;
 const WIDE_NUMERIC: u8 = 0xfe;
 
 fn corrupt(description: &str) -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, format!("a row does not decode: {description}"))
+    sql_error!(DATA_CORRUPTED, "a row does not decode: {description}")
 }
 
 fn put_varint(mut value: u64, out: &mut impl ByteBuffer) {

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use catalog::{
     ColumnDescriptor, TableDescriptor,
     descriptor::PRIMARY_INDEX,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     types::{ColumnType, Datum, PgType, binary},
 };
 use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
@@ -469,10 +469,7 @@ pub fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
 /// Fails with 54000 if the key is too long.
 pub(super) fn check_key_length(key: &[u8]) -> SqlResult<()> {
     if key.len() > key::MAX_KEY_BYTES {
-        return Err(SqlError::new(
-            SqlState::PROGRAM_LIMIT_EXCEEDED,
-            format!("key is too long: size {}, maximum size {}", key.len(), key::MAX_KEY_BYTES),
-        ));
+        sql_bail!(PROGRAM_LIMIT_EXCEEDED, "key is too long: size {}, maximum size {}", key.len(), key::MAX_KEY_BYTES);
     }
     Ok(())
 }

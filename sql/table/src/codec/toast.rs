@@ -15,7 +15,7 @@ use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     types::Datum,
 };
 use proto::{
@@ -116,8 +116,7 @@ impl Pointer {
     /// Returns the error for a chunk that does not exist (XX001).
     pub fn missing_chunk(&self, table: &str) -> SqlError {
         let ValueId { writer_ts, serial } = self.id;
-        let message = format!("missing chunk for toast value {}.{serial} in \"{table}\"", writer_ts.0);
-        SqlError::new(SqlState::DATA_CORRUPTED, message)
+        sql_error!(DATA_CORRUPTED, "missing chunk for toast value {}.{serial} in \"{table}\"", writer_ts.0)
     }
 }
 
@@ -156,8 +155,7 @@ impl NewValue {
     /// Cuts `value` into chunks and compresses them. Fails with 54000 above [`MAX_VALUE_BYTES`].
     pub(super) fn new(id: ValueId, value: &Bytes) -> SqlResult<Self> {
         if value.len() > MAX_VALUE_BYTES {
-            let message = format!("value is too big: size {}, maximum size {MAX_VALUE_BYTES}", value.len());
-            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+            sql_bail!(PROGRAM_LIMIT_EXCEEDED, "value is too big: size {}, maximum size {MAX_VALUE_BYTES}", value.len());
         }
 
         let mut chunks = Vec::new();
@@ -185,7 +183,7 @@ pub fn unpack_chunk(chunk: &[u8], piece: &mut [u8]) -> SqlResult<()> {
         return Ok(());
     }
     if lz4_flex::block::decompress_into(chunk, piece).ok() != Some(piece.len()) {
-        return Err(SqlError::new(SqlState::DATA_CORRUPTED, "compressed lz4 data is corrupt"));
+        sql_bail!(DATA_CORRUPTED, "compressed lz4 data is corrupt");
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use analyzer::ddl::CreateIndex;
 use bytes::Bytes;
 use catalog::{
     descriptor::ExpressionIndex,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     types::{ColumnType, Datum},
 };
 use pg::extensions::vector_index::{VectorIndex, VectorIndexClauses};
@@ -33,13 +33,12 @@ pub fn definition(index: &ExpressionIndex, key: ColumnType) -> SqlResult<VectorI
         (first.nulls_first, "NULLS FIRST/LAST options"),
     ];
     if let Some((_, feature)) = refused.into_iter().find(|(is_used, _)| *is_used) {
-        let message = format!("access method \"{}\" does not support {feature}", create.method);
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "access method \"{}\" does not support {feature}", create.method);
     }
 
     let class = first.class.as_ref().map(|class| class.name.as_str());
     if let Some(class) = class.filter(|_| !first.class_parameters.is_empty()) {
-        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("operator class {class} has no options")));
+        sql_bail!(INVALID_PARAMETER_VALUE, "operator class {class} has no options");
     }
 
     let clauses = VectorIndexClauses { method: &create.method, class, options: &create.parameters };

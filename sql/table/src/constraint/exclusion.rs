@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot,
-    error::{Redaction, SqlError, SqlResult, SqlState},
+    error::{Redaction, SqlError, SqlResult, sql_error},
     indexes::exclusions::key_list,
     planted::Planted,
     types::{Datum, FormatSettings, text},
@@ -256,7 +256,7 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
         let detail = format!("Key ({keys})=({first}) conflicts with {other} ({keys})=({second}).");
         let redaction = Redaction::for_table(table.id).with_redacted_detail("Key conflicts with existing key.");
 
-        SqlError::new(SqlState::EXCLUSION_VIOLATION, format!("{message} \"{}\"", index.name))
+        sql_error!(EXCLUSION_VIOLATION, "{message} \"{}\"", index.name)
             .with_row_detail(detail, redaction)
             .with_table(&table.schema, &table.name)
             .with_constraint(&index.name)

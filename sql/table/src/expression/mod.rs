@@ -28,7 +28,7 @@ use pg::{
     catalog::{Attribute, Catalog, Relation, StoredSql},
     collation::Collator,
     eval::{self, ColumnId, RowEnvironment, Scalar},
-    oid,
+    oid, pg_bail,
     tree::{self, Expr, ExprKind, Volatility},
 };
 
@@ -125,7 +125,7 @@ fn folding_allowance() -> impl FnMut(usize) -> pg::Result<()> {
     move |bytes| {
         checks += 1;
         if checks > MAX_CHECKS || bytes > MAX_BYTES {
-            return Err(pg::Error::new(pg::SqlState::QUERY_CANCELED, "a constant takes too long to compute"));
+            pg_bail!(QUERY_CANCELED, "a constant takes too long to compute");
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use arrow::{
     datatypes::{DataType, Decimal128Type, Float64Type, Int32Type, Int64Type},
 };
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_bail},
     types::{
         ColumnType, PgType,
         arrow::{ColumnBuilder, datum_at},
@@ -74,7 +74,7 @@ pub fn column_of(
         let chunk = chunk?;
         bytes += chunk.iter().map(pg::eval::value_bytes).sum::<usize>();
         if bytes > MAX_COLUMN_BYTES {
-            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the values of a batch of rows exceed 1 GB"));
+            sql_bail!(PROGRAM_LIMIT_EXCEEDED, "the values of a batch of rows exceed 1 GB");
         }
         // The builder's buffer doubles as it grows.
         memory::check_room(2 * bytes)?;

@@ -6,7 +6,7 @@
 //!
 //! Records are collected in blocks. When the memory pool refuses a block, all blocks move to a file.
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_bail};
 
 use super::{Extent, Reservation, SpillFile, SpillSpace};
 use memory::OperatorMemory;
@@ -102,7 +102,7 @@ impl RecordStore {
         write(records);
         let Ok(end) = u32::try_from(records.len()) else {
             records.truncate(start);
-            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "an intermediate row exceeds 4 GB"));
+            sql_bail!(PROGRAM_LIMIT_EXCEEDED, "an intermediate row exceeds 4 GB");
         };
 
         ends.extend_from_slice(&end.to_le_bytes());

@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_bail, sql_error};
 use kv::WriteQuota;
 
 use super::{
@@ -401,15 +401,12 @@ impl SpillFile {
             Ok(()) => "have a wrong checksum",
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "are missing",
             Err(error) => {
-                return Err(SqlError::new(
-                    SqlState::IO_ERROR,
-                    format!("could not read from a temporary file: {error}"),
-                ));
+                sql_bail!(IO_ERROR, "could not read from a temporary file: {error}");
             }
         };
 
         tracing::error!(offset = extent.offset, bytes = extent.bytes, "bytes of a temporary file {reason}");
-        Err(SqlError::new(SqlState::DATA_CORRUPTED, "a temporary file is damaged")
+        Err(sql_error!(DATA_CORRUPTED, "a temporary file is damaged")
             .with_detail(format!("The {} bytes at offset {} {reason}.", extent.bytes, extent.offset))
             .with_hint("No stored data is affected. Try again, and check the disk."))
     }
@@ -434,12 +431,12 @@ impl Drop for SpillFile {
 fn write_error(error: io::Error) -> SqlError {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => disk_full(error),
-        _ => SqlError::new(SqlState::IO_ERROR, format!("could not write to a temporary file: {error}")),
+        _ => sql_error!(IO_ERROR, "could not write to a temporary file: {error}"),
     }
 }
 
 fn disk_full(reason: impl ToString) -> SqlError {
-    SqlError::new(SqlState::DISK_FULL, "a temporary file of the query could not be written")
+    sql_error!(DISK_FULL, "a temporary file of the query could not be written")
         .with_detail(reason.to_string())
         .with_hint("The query sorts or groups more than the disk may hold; read less at a time.")
 }

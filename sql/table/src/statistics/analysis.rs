@@ -11,7 +11,7 @@ use catalog::{
     types::{Datum, FormatSettings},
 };
 use kv::{Clock, Instant, SortedRun};
-use pg::Value;
+use pg::{Value, pg_error};
 
 use super::{
     distribution::DEFAULT_TARGET,
@@ -84,7 +84,7 @@ impl Evaluator for AutomaticEvaluator {
             if clock.now().since(start) < AUTOMATIC_FUNCTION_TIME && bytes <= AUTOMATIC_FUNCTION_BYTES {
                 return Ok(());
             }
-            Err(pg::Error::new(pg::SqlState::QUERY_CANCELED, "an index's function exceeds the limits of an analysis"))
+            Err(pg_error!(QUERY_CANCELED, "an index's function exceeds the limits of an analysis"))
         };
 
         check(0)?;

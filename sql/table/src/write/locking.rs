@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use catalog::{
     TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     types::Datum,
 };
 use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, RowStatus, Txn};
@@ -65,9 +65,9 @@ impl Isolation {
             "read committed" => Ok(Isolation::ReadCommitted),
             "repeatable read" => Ok(Isolation::RepeatableRead),
             "serializable" => Ok(Isolation::Serializable),
-            _ => Err(SqlError::new(
-                SqlState::INVALID_PARAMETER_VALUE,
-                format!("invalid value for parameter \"transaction_isolation\": \"{name}\""),
+            _ => Err(sql_error!(
+                INVALID_PARAMETER_VALUE,
+                "invalid value for parameter \"transaction_isolation\": \"{name}\""
             )),
         }
     }
@@ -308,7 +308,7 @@ pub fn known_version(snapshot: Timestamp, row: &LockedRow) -> Option<RowVersion>
 /// Converts the error of a lock request on `table`. A locked row under NOWAIT becomes 55P03.
 pub fn lock_error(table: &TableDescriptor, error: kv::Error) -> SqlError {
     let kv::Error::RowLocked { .. } = error else { return error.into() };
-    SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{}\"", table.name))
+    sql_error!(LOCK_NOT_AVAILABLE, "could not obtain lock on row in relation \"{}\"", table.name)
 }
 
 /// Follows a locked row through its changes of primary key, and returns it locked under its last key. Fails with 40001

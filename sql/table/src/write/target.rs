@@ -7,7 +7,7 @@ use bytes::Bytes;
 use catalog::{
     Table, TableDescriptor,
     descriptor::{CheckDescriptor, PRIMARY_INDEX},
-    error::{Redaction, SqlError, SqlResult, SqlState},
+    error::{Redaction, SqlError, SqlResult, SqlState, sql_error},
     name::quoted,
     types::{Datum, FormatSettings, text},
 };
@@ -369,8 +369,7 @@ pub fn not_null(table: &TableDescriptor, column: &str) -> SqlError {
 
 /// Returns error 23514 for a row that violates the partition constraint.
 pub fn outside(table: &TableDescriptor, row: &[Datum]) -> SqlError {
-    let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
-    SqlError::new(SqlState::CHECK_VIOLATION, message)
+    sql_error!(CHECK_VIOLATION, "new row for relation \"{}\" violates partition constraint", table.name)
         .with_row_detail(failing_row(table, row), Redaction::for_table(table.id))
         .with_table(&table.schema, &table.name)
 }
@@ -432,10 +431,7 @@ fn unique_violation_with_key(table: &TableDescriptor, constraint: &str, values: 
 }
 
 fn unique_violation(table: &TableDescriptor, constraint: &str) -> SqlError {
-    SqlError::new(
-        SqlState::UNIQUE_VIOLATION,
-        format!("duplicate key value violates unique constraint \"{constraint}\""),
-    )
-    .with_table(&table.schema, &table.name)
-    .with_constraint(constraint)
+    sql_error!(UNIQUE_VIOLATION, "duplicate key value violates unique constraint \"{constraint}\"")
+        .with_table(&table.schema, &table.name)
+        .with_constraint(constraint)
 }

@@ -17,7 +17,7 @@ use pg::{
         CatalogRow, Definition, Key, PG_CONSTRAINT, PG_REWRITE, PG_STATISTIC_EXT, PG_TRIGGER, Relation, RelationKind,
         Rule, Statistics, StoredSql, Trigger,
     },
-    oids,
+    oids, pg_bail, pg_error,
     tree::Expr,
 };
 
@@ -119,7 +119,7 @@ pub(super) fn find(definer: &mut Definer<'_>, kind: ObjectType, name: &Node) -> 
 
     let member = names(list).pop().unwrap_or_default();
     let Some((_, qualifier @ [_, ..])) = list.split_last() else {
-        return Err(Error::new(SqlState::SYNTAX_ERROR, "must specify relation and object name"));
+        pg_bail!(SYNTAX_ERROR, "must specify relation and object name");
     };
     let relation = open(analyzer, &range_var(&qualifier.to_vec()))?;
 
@@ -177,7 +177,7 @@ fn invalid(message: impl Into<String>) -> Error {
 }
 
 fn skipping(reason: String) -> Error {
-    Error::new(SqlState::SUCCESSFUL_COMPLETION, format!("{reason}, skipping")).as_notice()
+    pg_error!(SUCCESSFUL_COMPLETION, "{reason}, skipping").as_notice()
 }
 
 fn range_var(parts: &List) -> RangeVar {
@@ -192,7 +192,7 @@ fn range_var(parts: &List) -> RangeVar {
 fn open(analyzer: &Analyzer<'_>, name: &RangeVar) -> Result<Arc<Relation>> {
     analyzer.relation(name).map_err(|error| match name.schemaname.as_deref() {
         Some(schema) if schema != "pg_temp" && analyzer.catalog.schema_named(schema).is_none() => {
-            Error::new(SqlState::UNDEFINED_SCHEMA, format!("schema \"{schema}\" does not exist"))
+            pg_error!(UNDEFINED_SCHEMA, "schema \"{schema}\" does not exist")
         }
         _ => error.with_position(None),
     })
@@ -234,10 +234,7 @@ fn member_named<R: Member>(analyzer: &Analyzer<'_>, relation: u32, name: &str) -
 }
 
 fn duplicate_member(kind: &str, name: &str, relation: &Relation) -> Error {
-    Error::new(
-        SqlState::DUPLICATE_OBJECT,
-        format!("{kind} \"{name}\" for relation \"{}\" already exists", relation.name),
-    )
+    pg_error!(DUPLICATE_OBJECT, "{kind} \"{name}\" for relation \"{}\" already exists", relation.name)
 }
 
 /// Analyses a stored expression.

@@ -6,6 +6,7 @@ use pg::{
     Address, DependencyKind, Error, ObjectKind, Result, SessionSnapshot, SqlState,
     ast::{CmdType, Node, RuleStmt},
     catalog::{Catalog, Definition, PG_REWRITE, Relation, RelationKind, Rule, RuleEvent, StoredSql, View},
+    pg_bail,
     tree::Query,
 };
 
@@ -159,7 +160,7 @@ fn replace_query(analyzer: &mut Analyzer<'_>, view: &Relation, create: &RuleStmt
     if columns.next().is_some() {
         return Err(invalid("SELECT rule's target list has too few entries"));
     } else if !create.replace {
-        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("\"{name}\" is already a view")));
+        pg_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "\"{name}\" is already a view");
     } else if create.rulename.as_deref() != Some(VIEW_RULE) {
         return Err(invalid(format!("view rule for \"{name}\" must be named \"{VIEW_RULE}\"")));
     }

@@ -6,6 +6,7 @@ use pg::{
     Address, DependencyKind, Error, ObjectKind, Result, SessionSnapshot, SqlState,
     ast::{CreateStatsStmt, Node},
     catalog::{Definition, PG_NAMESPACE, PG_STATISTIC_EXT, Relation, RelationKind, Statistics},
+    pg_bail, pg_error,
     tree::Expr,
 };
 
@@ -63,16 +64,13 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateStatsStmt) -> Res
     }
 
     if create.exprs.len() > MAX_KEYS {
-        return Err(Error::new(
-            SqlState::TOO_MANY_COLUMNS,
-            format!("cannot have more than {MAX_KEYS} columns in statistics"),
-        ));
+        pg_bail!(TOO_MANY_COLUMNS, "cannot have more than {MAX_KEYS} columns in statistics");
     }
     let (labels, has_repeated_expression) = read_keys(definer, &table, create, &mut row)?;
     row.kinds = read_kinds(&names(&create.stat_types), &row)?;
     if row.columns.windows(2).any(|pair| pair[0] == pair[1]) || has_repeated_expression {
         let key = if has_repeated_expression { "expression" } else { "column name" };
-        return Err(Error::new(SqlState::DUPLICATE_COLUMN, format!("duplicate {key} in statistics definition")));
+        pg_bail!(DUPLICATE_COLUMN, "duplicate {key} in statistics definition");
     }
 
     if written.is_empty() {
@@ -124,7 +122,7 @@ fn read_keys(
             if SYSTEM_COLUMNS.contains(&name) {
                 system_column()
             } else {
-                Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))
+                pg_error!(UNDEFINED_COLUMN, "column \"{name}\" does not exist")
             }
         })?;
         if !definer.is_loading() {
@@ -182,7 +180,7 @@ fn read_kinds(written: &[&str], row: &Statistics) -> Result<Vec<u8>> {
         ));
     }
     if let Some(unknown) = written.iter().find(|name| KINDS.iter().all(|(_, kind)| kind != *name)) {
-        return Err(Error::new(SqlState::SYNTAX_ERROR, format!("unrecognized statistics kind \"{unknown}\"")));
+        pg_bail!(SYNTAX_ERROR, "unrecognized statistics kind \"{unknown}\"");
     }
     if keys == 1 && row.expressions.is_empty() {
         return Err(invalid("extended statistics require at least 2 columns"));
@@ -195,8 +193,7 @@ fn read_kinds(written: &[&str], row: &Statistics) -> Result<Vec<u8>> {
 /// Resolves the name of a statistics object. Fails with 3F000 or 42704.
 pub(super) fn find(analyzer: &Analyzer<'_>, name: &[&str]) -> Result<Arc<Statistics>> {
     let (schemas, last) = analyzer.routine_schemas(name)?;
-    let missing =
-        || Error::new(SqlState::UNDEFINED_OBJECT, format!("statistics object \"{}\" does not exist", name.join(".")));
+    let missing = || pg_error!(UNDEFINED_OBJECT, "statistics object \"{}\" does not exist", name.join("."));
     schemas.into_iter().find_map(|schema| named(analyzer, schema, last)).ok_or_else(missing)
 }
 
@@ -217,8 +214,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, row: &mut Statistics, node: &Node
         if !definer.is_loading() && !stays && named(&definer.analyzer, namespace, &name).is_some() {
             let schema =
                 definer.analyzer.catalog.schema(namespace).map(|schema| schema.name.clone()).unwrap_or_default();
-            let message = format!("statistics object \"{name}\" already exists in schema \"{schema}\"");
-            return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+            pg_bail!(DUPLICATE_OBJECT, "statistics object \"{name}\" already exists in schema \"{schema}\"");
         }
         row.namespace = namespace;
         row.name = name;
@@ -227,7 +223,7 @@ pub(super) fn alter(definer: &mut Definer<'_>, row: &mut Statistics, node: &Node
 
     row.target = match alter.stxstattarget {
         Some(Node::Integer(low)) if low < -1 => {
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("statistics target {low} is too low")));
+            pg_bail!(INVALID_PARAMETER_VALUE, "statistics target {low} is too low");
         }
         Some(Node::Integer(target)) if target > i32::from(MAX_TARGET) => {
             let message = format!("lowering statistics target to {MAX_TARGET}");

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use pg::{
-    Address, DependencyKind, Error, ObjectKind, Result, SessionSnapshot, SqlState,
+    Address, DependencyKind, Error, ObjectKind, Result, SessionSnapshot,
     ast::{AlterTableType, CreateTrigStmt, Node},
     catalog::{
         Definition, PG_CONSTRAINT, PG_PROC, PG_TRIGGER, Part, Relation, RelationKind, StoredSql, Trigger,
         TriggerConstraint,
     },
-    oid,
+    oid, pg_bail, pg_error,
     tree::Expr,
 };
 
@@ -87,7 +87,7 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateTrigStmt) -> Resu
 }
 
 fn refusal(table: &Relation, kind: &str, detail: &str) -> Error {
-    Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is a {kind}", table.name)).with_detail(detail)
+    pg_error!(WRONG_OBJECT_TYPE, "\"{}\" is a {kind}", table.name).with_detail(detail)
 }
 
 /// Checks that a relation can have a trigger with this timing, level and events.
@@ -214,7 +214,7 @@ fn bind_condition(
 }
 
 fn find_function(analyzer: &Analyzer<'_>, name: &[&str]) -> Result<u32> {
-    let missing = || Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {}() does not exist", name.join(".")));
+    let missing = || pg_error!(UNDEFINED_FUNCTION, "function {}() does not exist", name.join("."));
     let function = analyzer.exact_function(name, &[])?.ok_or_else(missing)?;
     match function.result {
         oid::TRIGGER => Ok(function.oid),
@@ -242,20 +242,16 @@ fn check_replacement(analyzer: &Analyzer<'_>, table: &Relation, name: &str, repl
         Some(_) => "a constraint",
         None => "an internal or a child",
     };
-    Err(Error::new(
-        SqlState::DUPLICATE_OBJECT,
-        format!("trigger \"{name}\" for relation \"{}\" is {kind} trigger", table.name),
-    ))
+    Err(pg_error!(DUPLICATE_OBJECT, "trigger \"{name}\" for relation \"{}\" is {kind} trigger", table.name))
 }
 
 fn check_columns(table: &Relation, columns: &[String]) -> Result<()> {
     for (at, name) in columns.iter().enumerate() {
         if table.column_named(name).is_none() {
-            let message = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
-            return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
+            pg_bail!(UNDEFINED_COLUMN, "column \"{name}\" of relation \"{}\" does not exist", table.name);
         }
         if columns[..at].contains(name) {
-            return Err(Error::new(SqlState::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
+            pg_bail!(DUPLICATE_COLUMN, "column \"{name}\" specified more than once");
         }
     }
     Ok(())
@@ -267,19 +263,15 @@ pub(super) fn find(analyzer: &Analyzer<'_>, table: &Relation, name: &str) -> Res
         return Ok(trigger.oid);
     }
     let Some((holder, _)) = inherited(analyzer, table, name) else {
-        let message = format!("trigger \"{name}\" for table \"{}\" does not exist", table.name);
-        return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
+        pg_bail!(UNDEFINED_OBJECT, "trigger \"{name}\" for table \"{}\" does not exist", table.name);
     };
 
     let deparser = Deparser::display(analyzer.catalog, analyzer.session, false);
     let describe = |table: u32| Ok::<_, Error>(format!("trigger {name} on table {}", deparser.relation_name(table)?));
     let inherited_trigger = describe(table.oid)?;
     let above = describe(holder.oid)?;
-    Err(Error::new(
-        SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-        format!("cannot drop {inherited_trigger} because {above} requires it"),
-    )
-    .with_hint(format!("You can drop {above} instead.")))
+    Err(pg_error!(DEPENDENT_OBJECTS_STILL_EXIST, "cannot drop {inherited_trigger} because {above} requires it")
+        .with_hint(format!("You can drop {above} instead.")))
 }
 
 /// Like [`find`], for ALTER TRIGGER.

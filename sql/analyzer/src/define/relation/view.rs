@@ -7,7 +7,7 @@ use pg::{
         Attribute, Definition, PG_COLLATION, PG_NAMESPACE, PG_REWRITE, PG_TYPE, Part, Relation, RelationKind,
         StoredSql, Type, TypeKind, View,
     },
-    oids,
+    oids, pg_bail, pg_error,
     tree::{Query, visit_queries},
 };
 
@@ -131,7 +131,7 @@ fn choose_namespace(definer: &mut Definer<'_>, target: &RangeVar, query: &Query)
         return Ok(oids::INFORMATION_SCHEMA);
     }
     if target.relpersistence == b'u' {
-        return Err(Error::new(SqlState::SYNTAX_ERROR, "views cannot be unlogged because they do not have storage"));
+        pg_bail!(SYNTAX_ERROR, "views cannot be unlogged because they do not have storage");
     }
 
     let catalog = definer.analyzer.catalog;
@@ -149,10 +149,7 @@ fn choose_namespace(definer: &mut Definer<'_>, target: &RangeVar, query: &Query)
         _ if !reads_temporary && target.relpersistence != b't' => definer.creation_namespace(schema),
         Some(schema) if schema != "pg_temp" && !schema.starts_with("pg_temp_") => {
             definer.creation_namespace(Some(schema))?;
-            Err(Error::new(
-                SqlState::INVALID_TABLE_DEFINITION,
-                "cannot create temporary relation in non-temporary schema",
-            ))
+            Err(pg_error!(INVALID_TABLE_DEFINITION, "cannot create temporary relation in non-temporary schema"))
         }
         _ => definer.temporary_namespace(),
     }
@@ -160,7 +157,7 @@ fn choose_namespace(definer: &mut Definer<'_>, target: &RangeVar, query: &Query)
 
 fn columns_of(query: &Query, aliases: &[&str]) -> Result<Vec<Attribute>> {
     if aliases.len() > query.outputs().count() {
-        return Err(Error::new(SqlState::SYNTAX_ERROR, "CREATE VIEW specifies more column names than columns"));
+        pg_bail!(SYNTAX_ERROR, "CREATE VIEW specifies more column names than columns");
     }
     let columns = query.outputs().enumerate().zip(1..).map(|((at, target), number)| {
         let name = aliases.get(at).copied().unwrap_or(&target.name);
@@ -171,7 +168,7 @@ fn columns_of(query: &Query, aliases: &[&str]) -> Result<Vec<Attribute>> {
 
 fn check_columns(analyzer: &Analyzer<'_>, columns: &[Attribute]) -> Result<()> {
     if columns.len() > MAX_COLUMNS {
-        return Err(Error::new(SqlState::TOO_MANY_COLUMNS, format!("tables can have at most {MAX_COLUMNS} columns")));
+        pg_bail!(TOO_MANY_COLUMNS, "tables can have at most {MAX_COLUMNS} columns");
     }
     for (at, Attribute { name, ty, collation, .. }) in columns.iter().enumerate() {
         if *collation == 0 && analyzer.type_collation(*ty) != 0 {
@@ -180,11 +177,10 @@ fn check_columns(analyzer: &Analyzer<'_>, columns: &[Attribute]) -> Result<()> {
                 .with_hint("Use the COLLATE clause to set the collation explicitly."));
         }
         if columns[..at].iter().any(|earlier| earlier.name == *name) {
-            return Err(Error::new(SqlState::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
+            pg_bail!(DUPLICATE_COLUMN, "column \"{name}\" specified more than once");
         }
         if matches!(analyzer.type_row(*ty)?.kind, TypeKind::Pseudo) {
-            let message = format!("column \"{name}\" has pseudo-type {}", analyzer.type_text(*ty));
-            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+            pg_bail!(INVALID_TABLE_DEFINITION, "column \"{name}\" has pseudo-type {}", analyzer.type_text(*ty));
         }
     }
     Ok(())
@@ -194,11 +190,10 @@ fn check_columns(analyzer: &Analyzer<'_>, columns: &[Attribute]) -> Result<()> {
 fn check_name_is_free(analyzer: &Analyzer<'_>, namespace: u32, name: &str, schema: Option<&str>) -> Result<()> {
     let place = schema.map(|schema| format!(" in schema \"{schema}\"")).unwrap_or_default();
     if analyzer.catalog.relation_named(namespace, name).is_some() {
-        return Err(Error::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists{place}")));
+        pg_bail!(DUPLICATE_TABLE, "relation \"{name}\" already exists{place}");
     }
     if analyzer.catalog.type_named(namespace, name).is_some_and(|row| !row.is_array()) {
-        return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("type \"{name}\" already exists{place}"))
-            .with_hint(ROW_TYPE_HINT));
+        return Err(pg_error!(DUPLICATE_OBJECT, "type \"{name}\" already exists{place}").with_hint(ROW_TYPE_HINT));
     }
     Ok(())
 }
@@ -243,8 +238,7 @@ fn elements(options: &List) -> impl Iterator<Item = &DefElem> {
 fn read_options(options: &List) -> Result<Vec<String>> {
     let read = |option: &DefElem| {
         if let Some(namespace) = option.defnamespace.as_deref() {
-            let message = format!("unrecognized parameter namespace \"{namespace}\"");
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            pg_bail!(INVALID_PARAMETER_VALUE, "unrecognized parameter namespace \"{namespace}\"");
         }
         let value = match &option.arg {
             Some(Node::Integer(number)) => number.to_string(),
@@ -306,11 +300,10 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
             let new = rename.newname.as_deref().unwrap_or_default();
             let is_taken = view.column_named(new).is_some();
             let column = view.columns.iter_mut().find(|column| column.name == old);
-            let missing = || Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{old}\" does not exist"));
+            let missing = || pg_error!(UNDEFINED_COLUMN, "column \"{old}\" does not exist");
             new.clone_into(&mut column.ok_or_else(missing)?.name);
             if is_taken {
-                let message = format!("column \"{new}\" of relation \"{}\" already exists", view.name);
-                return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+                pg_bail!(DUPLICATE_COLUMN, "column \"{new}\" of relation \"{}\" already exists", view.name);
             }
         }
         Node::AlterTableStmt(alter) => {
@@ -348,7 +341,7 @@ fn run_command(definer: &mut Definer<'_>, view: &mut Relation, command: &AlterTa
             if command.subtype == AlterTableType::AT_SetRelOptions {
                 view.options.extend(read_options(list)?);
             } else if elements(list).any(|option| option.arg.is_some()) {
-                return Err(Error::new(SqlState::SYNTAX_ERROR, "RESET must not include values for parameters"));
+                pg_bail!(SYNTAX_ERROR, "RESET must not include values for parameters");
             }
 
             if definer.is_loading() {
@@ -378,8 +371,7 @@ fn analyze_default(analyzer: &mut Analyzer<'_>, column: &Attribute, node: &Node)
 
 fn set_default(definer: &mut Definer<'_>, view: &mut Relation, name: &str, value: Option<&Node>) -> Result<()> {
     let Some(column) = view.columns.iter_mut().find(|column| column.name == name) else {
-        let message = format!("column \"{name}\" of relation \"{}\" does not exist", view.name);
-        return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
+        pg_bail!(UNDEFINED_COLUMN, "column \"{name}\" of relation \"{}\" does not exist", view.name);
     };
     column.default = match value {
         None => None,

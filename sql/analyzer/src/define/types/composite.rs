@@ -4,7 +4,7 @@ use pg::{
     Address, DependencyKind, Error, Result, SqlState,
     ast::{AlterTableCmd, AlterTableStmt, AlterTableType, ColumnDef, CompositeTypeStmt, Node, RenameStmt},
     catalog::*,
-    collation, oids,
+    collation, oids, pg_bail, pg_error,
 };
 
 use crate::{
@@ -31,8 +31,7 @@ fn attribute(definer: &mut Definer<'_>, column: &ColumnDef, name: &str, number: 
     if let Some(clause) = &column.collClause {
         collation = definer.analyzer.collation_name(&names(&clause.collname), None)?;
         if row.collation == 0 {
-            let message = format!("collations are not supported by type {}", definer.analyzer.type_text(ty));
-            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            pg_bail!(DATATYPE_MISMATCH, "collations are not supported by type {}", definer.analyzer.type_text(ty));
         }
         if collation != collation::DEFAULT
             && require_row(definer.catalog().collation(collation))?.rules.collator.is_some()
@@ -42,10 +41,7 @@ fn attribute(definer: &mut Definer<'_>, column: &ColumnDef, name: &str, number: 
     }
 
     if number > MAX_ATTRIBUTES {
-        return Err(Error::new(
-            SqlState::TOO_MANY_COLUMNS,
-            format!("tables can have at most {MAX_ATTRIBUTES} columns"),
-        ));
+        pg_bail!(TOO_MANY_COLUMNS, "tables can have at most {MAX_ATTRIBUTES} columns");
     } else if type_name.setof {
         return invalid(format!("column \"{name}\" cannot be declared SETOF"));
     } else if row.kind_code() == b'p' {
@@ -66,13 +62,13 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CompositeTypeStmt) -> R
         let Node::ColumnDef(column) = node else { continue };
         let name = column.colname.as_deref().unwrap_or_default();
         if columns.iter().any(|other| other.name == name) {
-            return Err(Error::new(SqlState::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
+            pg_bail!(DUPLICATE_COLUMN, "column \"{name}\" specified more than once");
         }
         columns.push(attribute(definer, column, name, number)?);
     }
 
     if !definer.is_loading() && definer.catalog().relation_named(namespace, name).is_some() {
-        return Err(Error::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists")));
+        pg_bail!(DUPLICATE_TABLE, "relation \"{name}\" already exists");
     }
     if !definer.is_loading() && [oids::PG_CATALOG, oids::PG_TOAST].contains(&namespace) {
         let message = format!("permission denied to create \"{}.{name}\"", definer.schema_name(namespace));
@@ -114,10 +110,7 @@ fn contains(catalog: &dyn Catalog, ty: u32, target: u32) -> bool {
 }
 
 fn duplicate_column(relation: &Relation, name: &str) -> Error {
-    Error::new(
-        SqlState::DUPLICATE_COLUMN,
-        format!("column \"{name}\" of relation \"{}\" already exists", relation.name),
-    )
+    pg_error!(DUPLICATE_COLUMN, "column \"{name}\" of relation \"{}\" already exists", relation.name)
 }
 
 fn apply(definer: &mut Definer<'_>, relation: &mut Relation, command: &AlterTableCmd) -> Result<()> {
@@ -141,11 +134,11 @@ fn apply(definer: &mut Definer<'_>, relation: &mut Relation, command: &AlterTabl
 
     let new = attribute(definer, required(column)?, name, number)?;
     if !definer.is_loading() && contains(&**definer.catalog(), new.ty, relation.row_type) {
-        let message = format!(
+        pg_bail!(
+            INVALID_TABLE_DEFINITION,
             "composite type {} cannot be made a member of itself",
             definer.analyzer.type_text(relation.row_type)
         );
-        return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
 
     relation.last_attribute = relation.last_attribute.max(number);
@@ -180,7 +173,7 @@ pub(super) fn rename_attribute(definition: &mut Definition, rename: &RenameStmt)
     let old = rename.subname.as_deref().unwrap_or_default();
     let new = rename.newname.as_deref().unwrap_or_default();
     let at = relation.columns.iter().position(|column| column.name == old);
-    let at = at.ok_or_else(|| Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{old}\" does not exist")))?;
+    let at = at.ok_or_else(|| pg_error!(UNDEFINED_COLUMN, "column \"{old}\" does not exist"))?;
     if relation.column_named(new).is_some() {
         return Err(duplicate_column(relation, new));
     }

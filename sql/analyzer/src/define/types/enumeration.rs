@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use pg::{
-    Error, Result, SqlState,
+    Error, Result,
     ast::{AlterEnumStmt, CreateEnumStmt},
     catalog::{Definition, EnumLabel, Part, Type, TypeKind},
-    oids,
+    oids, pg_error,
 };
 
 use crate::{
@@ -26,7 +26,7 @@ const MAX_LABEL: usize = 63;
 
 fn check_label(label: &str) -> Result<()> {
     if label.len() > MAX_LABEL {
-        return Err(Error::new(SqlState::INVALID_NAME, format!("invalid enum label \"{label}\""))
+        return Err(pg_error!(INVALID_NAME, "invalid enum label \"{label}\"")
             .with_detail(format!("Labels must be {MAX_LABEL} bytes or less.")));
     }
     Ok(())

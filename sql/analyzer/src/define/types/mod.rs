@@ -9,9 +9,10 @@ pub(super) mod enumeration;
 pub(super) mod range;
 
 use pg::{
-    Address, DependencyKind, Error, ObjectKind, Result, SqlState,
+    Address, DependencyKind, ObjectKind, Result,
     ast::{DefineStmt, Node, ObjectType},
     catalog::*,
+    pg_bail,
 };
 
 use super::{
@@ -90,7 +91,7 @@ fn relocate(definer: &Definer<'_>, definition: &mut Definition, node: &Node) -> 
     if is_taken(definer, namespace, &name) && !(has_relation && place.is_empty()) {
         return Err(duplicate(format!("type \"{name}\" already exists{place}")));
     } else if has_relation {
-        return Err(Error::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists{place}")));
+        pg_bail!(DUPLICATE_TABLE, "relation \"{name}\" already exists{place}");
     }
     set_name(definition, target, namespace, &name)
 }

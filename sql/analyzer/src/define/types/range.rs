@@ -4,11 +4,12 @@
 //! these change, because stored statements call them by those names.
 
 use pg::{
-    Address, DependencyKind, Error, Result, SqlState,
+    Address, DependencyKind, Result,
     ast::{CreateRangeStmt, List, Node},
     catalog::*,
     oid,
     oids::is_user_defined,
+    pg_bail,
 };
 
 use crate::{
@@ -26,10 +27,6 @@ use crate::{
 const OPTIONS: [&str; 6] =
     ["subtype", "subtype_opclass", "collation", "canonical", "subtype_diff", "multirange_type_name"];
 
-fn mismatch(message: String) -> Error {
-    Error::new(SqlState::DATATYPE_MISMATCH, message)
-}
-
 fn subtype_class(definer: &Definer<'_>, list: &List, subtype: u32) -> Result<u32> {
     let shown = || definer.analyzer.type_text(subtype);
     let Some(option) = options::last(list, &["subtype_opclass"]) else {
@@ -42,7 +39,7 @@ fn subtype_class(definer: &Definer<'_>, list: &List, subtype: u32) -> Result<u32
     let parts = options::dotted_name(option)?;
     let class = operator_class::find_class(definer, operator_class::method_named("btree")?, &parts)?;
     if subtype != class.input_type && !definer.analyzer.is_binary_coercible(subtype, class.input_type) {
-        return Err(mismatch(format!("operator class \"{}\" does not accept data type {}", parts.join("."), shown())));
+        pg_bail!(DATATYPE_MISMATCH, "operator class \"{}\" does not accept data type {}", parts.join("."), shown());
     }
     Ok(class.oid)
 }
@@ -74,7 +71,7 @@ fn read(definer: &mut Definer<'_>, list: &List) -> Result<Range> {
     let subtype = definer.type_oid(&options::type_name(subtype)?)?;
     let row = require_row(definer.catalog().type_of(subtype))?;
     if row.kind_code() == b'p' {
-        return Err(mismatch(format!("range subtype cannot be {}", definer.analyzer.type_text(subtype))));
+        pg_bail!(DATATYPE_MISMATCH, "range subtype cannot be {}", definer.analyzer.type_text(subtype));
     }
 
     let class = subtype_class(definer, list, subtype)?;

@@ -3,7 +3,7 @@
 use pg::{
     Error, Result, SqlState,
     ast::{self, Node},
-    oid,
+    oid, pg_bail,
     tree::{
         Aggref, Expr, ExprKind, IsJson, JsonCtor, JsonCtorKind, JsonEncoding, JsonFormatKind, JsonItemType,
         JsonReturning, WindowFunc,
@@ -262,8 +262,7 @@ impl Analyzer<'_> {
         let expr = self.json_text(test.expr.as_ref(), test.format.as_deref())?;
         let base_type = self.base_type(expr.ty);
         if ![oid::TEXT, oid::JSON, oid::JSONB].contains(&base_type) {
-            let message = format!("cannot use type {} in IS JSON predicate", self.type_text(expr.ty));
-            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            pg_bail!(DATATYPE_MISMATCH, "cannot use type {} in IS JSON predicate", self.type_text(expr.ty));
         }
 
         let item = nth(

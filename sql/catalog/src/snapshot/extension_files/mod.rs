@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::control_syntax::BareValues;
 use crate::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
 };
 
 /// The end of a control file's name.
@@ -67,12 +67,10 @@ impl ControlFile {
         for (name, value) in control_syntax::parameters(file, text, BareValues::Tokens)? {
             let is_list = matches!(name, "requires" | "no_relocate");
             if is_list && value.contains(',') && value.split(',').any(|word| word.trim().is_empty()) {
-                let message = format!("parameter \"{name}\" must be a list of extension names");
-                return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                sql_bail!(INVALID_PARAMETER_VALUE, "parameter \"{name}\" must be a list of extension names");
             }
             if name == "encoding" && matches!(pg::Encoding::named(&value), Ok(None)) {
-                let message = format!("\"{value}\" is not a valid encoding name");
-                return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+                sql_bail!(UNDEFINED_OBJECT, "\"{value}\" is not a valid encoding name");
             }
         }
         ControlFile::without_parameters().overridden_by(file, text, BareValues::Tokens)
@@ -87,10 +85,8 @@ impl ControlFile {
         let is_secondary = file.contains(SEPARATOR);
         let mut control = self.clone();
         for (name, value) in control_syntax::parameters(file, text, bare)? {
-            let flag = pg::settings::parse_bool(&value).ok_or_else(|| {
-                let message = format!("parameter \"{name}\" requires a Boolean value");
-                SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-            });
+            let flag = pg::settings::parse_bool(&value)
+                .ok_or_else(|| sql_error!(INVALID_PARAMETER_VALUE, "parameter \"{name}\" requires a Boolean value"));
 
             match name {
                 "default_version" | "directory" if is_secondary => {

@@ -1,7 +1,7 @@
 //! The stored keys and values of a database that is being copied.
 
 use bytes::Bytes;
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlResult, sql_bail};
 use futures::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream},
@@ -76,7 +76,7 @@ impl<'a> RecordCursor<'a> {
         }
 
         if self.page.as_slice()[0].0 < range.start {
-            return Err(SqlError::new(SqlState::DATA_CORRUPTED, "the keys of the copied database are out of order"));
+            sql_bail!(DATA_CORRUPTED, "the keys of the copied database are out of order");
         }
 
         let count = self.page.as_slice().partition_point(|(key, _)| *key < range.end);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     types::{Datum, values},
 };
 use kv::{OwnChange, RowLockMode, Txn};
@@ -195,11 +195,8 @@ impl<'a> ModifyTableContext<'a, '_> {
     pub(super) fn handle_self_modified(&self, change: OwnChange) -> SqlResult<()> {
         let verb = match (change, self.node.kind) {
             (OwnChange::ThisStatement, WriteKind::Merge) => {
-                return Err(SqlError::new(
-                    SqlState::CARDINALITY_VIOLATION,
-                    "MERGE command cannot affect row a second time",
-                )
-                .with_hint("Ensure that not more than one source row matches any one target row."));
+                return Err(sql_error!(CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
+                    .with_hint("Ensure that not more than one source row matches any one target row."));
             }
             (OwnChange::None | OwnChange::ThisStatement, _) => return Ok(()),
             (_, WriteKind::Merge) => "updated or deleted",
@@ -579,7 +576,7 @@ impl<'a> ModifyTableContext<'a, '_> {
     /// both (PostgreSQL manual, 39.1).
     fn move_row_across_partitions(&mut self, table: &ResultTable, change: &Change) -> SqlResult<ModifyOutcome> {
         if self.node.on_conflict.is_some() {
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "invalid ON UPDATE specification")
+            return Err(sql_error!(FEATURE_NOT_SUPPORTED, "invalid ON UPDATE specification")
                 .with_detail("The result tuple would appear in a different partition than the original tuple."));
         }
         if !self.is_partitioned() {

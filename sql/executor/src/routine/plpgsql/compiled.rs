@@ -11,12 +11,13 @@ use std::{
 use analyzer::is_polymorphic;
 use memory::{Allocated, KeptMemory};
 use pg::{
-    Error, Result, Runtime, SqlState, Value,
+    Result, Runtime, Value,
     catalog::{Function, FunctionKind, Relation},
     column_definitions::ResultColumn,
     oid,
     oids::PLPGSQL,
     parsed::not_yet,
+    pg_error,
 };
 use plpgsql::{Options, Program, Signature, VariableConflict, VariableId};
 
@@ -248,13 +249,13 @@ impl CompiledFunction {
             return Err(not_yet("a function in this language"));
         }
         if matches!(function.result, oid::TRIGGER | oid::EVENT_TRIGGER) && variant.trigger_oid.is_none() {
-            let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
+            let error = pg_error!(FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
             return Err(
                 error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name))
             );
         }
         if variant.argument_types.contains(&oid::ANYARRAY) {
-            let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "PL/pgSQL functions cannot accept type anyarray");
+            let error = pg_error!(FEATURE_NOT_SUPPORTED, "PL/pgSQL functions cannot accept type anyarray");
             return Err(
                 error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name))
             );

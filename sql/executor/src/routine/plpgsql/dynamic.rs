@@ -11,7 +11,7 @@ use pg::{
     host::RowBatch,
     oid, parse_within_memory,
     parsed::not_yet,
-    quoted, tree,
+    pg_bail, pg_error, quoted, tree,
     xmin_flow::{Taint, check_leaving},
 };
 use plpgsql::{Sql, SqlMode};
@@ -100,13 +100,13 @@ pub(super) fn execute(
         match purpose {
             ResultUsage::Execute => {}
             ResultUsage::Cursor => {
-                return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
+                pg_bail!(INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor");
             }
             ResultUsage::ReturnQuery => return Err(not_yet("RETURN QUERY EXECUTE of other than one statement")),
         }
     }
     if purpose == ResultUsage::Execute && statements.last().is_some_and(|last| last.select_into().is_some()) {
-        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "EXECUTE of SELECT ... INTO is not implemented")
+        return Err(pg_error!(FEATURE_NOT_SUPPORTED, "EXECUTE of SELECT ... INTO is not implemented")
             .with_hint("You might want to use EXECUTE ... INTO or EXECUTE CREATE TABLE ... AS instead."));
     }
 
@@ -169,7 +169,7 @@ fn check_utility_allowed(parsed: &ParsedStatement, purpose: ResultUsage, transac
         }
         Node::TransactionStmt(_) => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, transaction_message)),
         Node::CopyStmt(copy) if copy.filename.is_none() => {
-            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot COPY to/from client in PL/pgSQL"))
+            Err(pg_error!(FEATURE_NOT_SUPPORTED, "cannot COPY to/from client in PL/pgSQL"))
         }
         _ => Ok(()),
     }

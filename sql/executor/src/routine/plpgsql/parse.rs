@@ -6,7 +6,7 @@ use analyzer::{Analyzer, is_polymorphic, locate_in_statement};
 use pg::{
     Error, Result, SessionSnapshot, SqlState,
     catalog::{Catalog, Function, FunctionKind, TypeKind},
-    oid, parse,
+    oid, parse, pg_bail, pg_error,
 };
 use plpgsql::{
     ExtraCheck, Options, Parameter, Program, Report, Resolver, Returns, Signature, Type, TypeClass, TypeName,
@@ -55,8 +55,7 @@ fn look_up_column_type(parts: &[&str], analyzer: &Analyzer<'_>) -> Result<Option
     let Some((column, table @ [_, ..])) = parts.split_last() else { return Ok(None) };
     let table = analyzer.relation_named(table)?;
     let Some((_, column)) = table.column_named(column) else {
-        let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
-        return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
+        pg_bail!(UNDEFINED_COLUMN, "column \"{column}\" of relation \"{}\" does not exist", table.name);
     };
 
     let collation = if column.collation == pg::collation::DEFAULT { 0 } else { column.collation };
@@ -75,8 +74,7 @@ pub(super) fn look_up_declared_type(name: &TypeName, analyzer: &mut Analyzer<'_>
         TypeName::Row(parts) => {
             let table = analyzer.relation_named(&Vec::from_iter(parts.iter().map(String::as_str)))?;
             if table.row_type == 0 {
-                let message = format!("relation \"{}\" does not have a composite type", table.name);
-                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+                pg_bail!(WRONG_OBJECT_TYPE, "relation \"{}\" does not have a composite type", table.name);
             }
             Ok(Some(variable_type_from_oid(table.row_type, -1)))
         }
@@ -231,8 +229,7 @@ pub fn validate(
     if function.result == oid::TRIGGER && !function.input_types.is_empty() {
         let hint = "The arguments of the trigger can be accessed through TG_NARGS and TG_ARGV instead.";
         let line = format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name);
-        let error =
-            Error::new(SqlState::INVALID_FUNCTION_DEFINITION, "trigger functions cannot have declared arguments");
+        let error = pg_error!(INVALID_FUNCTION_DEFINITION, "trigger functions cannot have declared arguments");
         return Err(error.with_hint(hint).with_context(line));
     }
     if function.result == oid::EVENT_TRIGGER && !function.input_types.is_empty() {

@@ -11,14 +11,14 @@ use std::{
 use analyzer::Analyzer;
 use memory::{Allocated, KeptMemory};
 use pg::{
-    Error, Kind, ParsedStatement, Result, Rows, Runtime, SqlState, Statement, Value, WriteKind,
+    Error, Kind, ParsedStatement, Result, Rows, Runtime, Statement, Value, WriteKind,
     ast::Node,
     catalog::Volatility,
     eval::{self, ColumnId, Environment, JsonbIndex, Operand, Scalar, SubplanId},
     host::RowSink,
     oid,
     oids::{self, SQL},
-    overrides,
+    overrides, pg_bail, pg_error,
     tree::{self, Expr, ExprKind, Query},
     xmin_flow::Taint,
 };
@@ -433,11 +433,9 @@ impl ResultUsage {
     pub(super) fn fail_if_caller_needs_rows(self, tag: &str, text: &str) -> Result<()> {
         match self {
             ResultUsage::Execute => Ok(()),
-            ResultUsage::Cursor => {
-                Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, format!("cannot open {tag} query as cursor")))
-            }
+            ResultUsage::Cursor => Err(pg_error!(INVALID_CURSOR_DEFINITION, "cannot open {tag} query as cursor")),
             ResultUsage::ReturnQuery => {
-                let error = Error::new(SqlState::SYNTAX_ERROR, format!("{tag} query does not return tuples"));
+                let error = pg_error!(SYNTAX_ERROR, "{tag} query does not return tuples");
                 Err(error.with_context(SqlMode::Statement.describe(text)))
             }
         }
@@ -576,8 +574,7 @@ impl FunctionCall<'_, '_> {
     /// Like [`Self::analyse_and_bind_query`], for an expression. Only an INTO clause can make that a utility statement.
     #[inline]
     pub(super) fn analysed_expression(&self, sql: &Sql) -> Result<Rc<ParameterizedQuery>> {
-        self.analyse_and_bind_query(sql)?
-            .ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"INTO\""))
+        self.analyse_and_bind_query(sql)?.ok_or_else(|| pg_error!(SYNTAX_ERROR, "syntax error at or near \"INTO\""))
     }
 
     /// Evaluates a result of [`params_to_variables`].
@@ -660,14 +657,12 @@ impl FunctionCall<'_, '_> {
         let context_line = || format!("query: {}", sql.text);
         let error = match (width, count) {
             (1, 0 | 1) => return Ok(shape.typed_values(values).next().unwrap_or(TypedValue::NULL)),
-            (1, _) => Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row")
-                .with_context(context_line()),
+            (1, _) => pg_error!(CARDINALITY_VIOLATION, "query returned more than one row").with_context(context_line()),
             _ if sql.mode == SqlMode::Assignment => {
-                Error::new(SqlState::SYNTAX_ERROR, format!("assignment source returned {width} columns"))
+                pg_error!(SYNTAX_ERROR, "assignment source returned {width} columns")
                     .with_context(sql.mode.describe(&sql.text))
             }
-            _ => Error::new(SqlState::SYNTAX_ERROR, format!("query returned {width} columns"))
-                .with_context(context_line()),
+            _ => pg_error!(SYNTAX_ERROR, "query returned {width} columns").with_context(context_line()),
         };
         Err(error)
     }
@@ -750,10 +745,10 @@ impl FunctionCall<'_, '_> {
         let mut targets = Vec::new();
         for (name, number) in &bound.query.call_output_parameters {
             let Some(parameter) = bound.binding.parameters.get(number.wrapping_sub(1)) else {
-                let message = format!(
+                pg_bail!(
+                    SYNTAX_ERROR,
                     "procedure parameter {name} is an output parameter but corresponding argument is not writable"
                 );
-                return Err(Error::new(SqlState::SYNTAX_ERROR, message));
             };
             let variable = parameter.variable;
             self.function.program.variables[variable].check_assignable().map_err(plpgsql_report_to_error)?;

@@ -7,7 +7,7 @@ use pg::{
     column_definitions::{self, ResultColumn},
     eval::{copy_of, value_bytes},
     host::ValueStore,
-    oid,
+    oid, pg_error,
 };
 use plpgsql::{Command, Sql, TypeClass};
 
@@ -141,8 +141,7 @@ impl FunctionCall<'_, '_> {
         if !self.call_result.returns_composite || matches!(typed.value, Value::Null | Value::Record(_)) {
             return Ok(());
         }
-        let message = "cannot return non-composite value from function returning composite type";
-        Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+        Err(pg_error!(DATATYPE_MISMATCH, "cannot return non-composite value from function returning composite type"))
     }
 
     /// Evaluates the expression of RETURN NEXT. Fails with 55000 for a record variable that has no value.

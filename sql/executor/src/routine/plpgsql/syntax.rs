@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pg::{
     Error, ErrorCategory, ErrorObject as Object, Lexer, Result, SqlState, TokenValue,
     ast::{DoStmt, Node},
-    token,
+    pg_error, token,
 };
 use plpgsql::{ExtraCheck, Item, Report, Token, TokenKind};
 
@@ -102,7 +102,7 @@ pub(in crate::routine) fn do_block_code(statement: &DoStmt) -> Result<&str> {
         let Some(Node::String(value)) = &option.arg else { continue };
         let slot = if option.defname.as_deref() == Some("as") { &mut code } else { &mut language };
         if slot.replace(&**value).is_some() {
-            let error = Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options");
+            let error = pg_error!(SYNTAX_ERROR, "conflicting or redundant options");
             return Err(error.with_position(usize::try_from(option.location).ok()));
         }
     }

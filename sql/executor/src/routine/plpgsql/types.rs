@@ -3,11 +3,11 @@
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 
 use pg::{
-    Column, Error, Record, Result, SqlState, Statement, Value,
+    Column, Record, Result, Statement, Value,
     catalog::{Attribute, Relation},
     column_definitions::ResultColumn,
     eval::{self, RowEnvironment, Scalar},
-    kernel, oid,
+    kernel, oid, pg_error,
 };
 
 use crate::routine::{data_type, frame::CallFrame};
@@ -108,8 +108,7 @@ impl RowShape {
             return Ok(Rc::clone(cached));
         }
 
-        let unknown_type =
-            || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {type_oid} does not exist"));
+        let unknown_type = || pg_error!(UNDEFINED_OBJECT, "type with OID {type_oid} does not exist");
         let shape = RowShape::of_relation(&*view.catalog.fields(type_oid).ok_or_else(unknown_type)?);
         view.types.row_shapes_by_type.borrow_mut().insert(type_oid, Rc::clone(&shape));
         Ok(shape)

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use pg::{
     Array, ArrayDim, Error, Result, SqlState, Value,
     eval::{RowEnvironment, Scalar, copy_of, overwrite},
-    oid,
+    oid, pg_bail, pg_error,
     tree::{self, Expr, ExprKind},
 };
 use plpgsql::{
@@ -100,9 +100,7 @@ impl FunctionCall<'_, '_> {
         let shape = self.variable_row_shape(id)?;
         match shape.fields.iter().position(|field| field.name == name) {
             Some(position) => Ok((shape, position)),
-            None => {
-                Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("record \"{variable}\" has no field \"{name}\"")))
-            }
+            None => Err(pg_error!(UNDEFINED_COLUMN, "record \"{variable}\" has no field \"{name}\"")),
         }
     }
 
@@ -362,7 +360,7 @@ impl FunctionCall<'_, '_> {
     fn eval_subscript(&self, expression: &Sql) -> Result<i32> {
         match cast(self.frame, self.value_of_expression(expression)?, oid::INT4, -1)? {
             Value::Int4(index) => Ok(index),
-            _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null")),
+            _ => Err(pg_error!(NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null")),
         }
     }
 
@@ -477,7 +475,7 @@ impl FunctionCall<'_, '_> {
     ) -> Result<Value> {
         let is_json = container == oid::JSONB;
         if !is_json && !matches!(subscripts, [Subscript { is_slice: false, .. }]) {
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "hstore allows only one subscript"));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "hstore allows only one subscript");
         }
 
         let constant = |value, type_oid| Expr::constant(value, type_oid, -1, None);
@@ -602,7 +600,7 @@ impl FunctionCall<'_, '_> {
         let array = match typed.value {
             Value::Array(array) => *array,
             Value::Null => {
-                return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
+                pg_bail!(NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null");
             }
             _ => {
                 return Err(type_mismatch_error(format!(

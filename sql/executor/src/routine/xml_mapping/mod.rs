@@ -8,8 +8,8 @@ mod schema;
 use std::fmt::Write;
 
 use pg::{
-    Column, CursorMotion, Error, Kind, Result, Rows, Runtime, SqlState, StackGuard, Value, host::StatementHost,
-    interrupt, parse_within_memory, parsed::not_yet, quoted, xml_name,
+    Column, CursorMotion, Error, Kind, Result, Rows, Runtime, StackGuard, Value, host::StatementHost, interrupt,
+    parse_within_memory, parsed::not_yet, pg_bail, pg_error, quoted, xml_name,
 };
 
 use super::frame::{CallFrame, command_name};
@@ -77,7 +77,7 @@ pub(super) fn call_xml_mapping_function(runtime: &Runtime<'_>, name: &str, argum
     let mut out = String::new();
     let xsd = match (kind, source) {
         ("table", [Value::Oid(oid)]) => {
-            let missing = || Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist"));
+            let missing = || pg_error!(UNDEFINED_TABLE, "relation with OID {oid} does not exist");
             let table = mapping.relations_where(&format!("c.oid = {oid}"))?.pop().ok_or_else(missing)?;
             let xsd = has_schema.then(|| schema::table_xsd(&mapping, &table)).transpose()?;
             if has_data {
@@ -171,7 +171,7 @@ impl XmlMapping<'_, '_> {
                 last_result = Some(frame.run_parsed(&parsed).map_err(in_query)?);
             }
 
-            let (columns, rows) = last_result.ok_or_else(|| Error::new(SqlState::DATA_EXCEPTION, "invalid query"))?;
+            let (columns, rows) = last_result.ok_or_else(|| pg_error!(DATA_EXCEPTION, "invalid query"))?;
             let runtime = frame.expression_runtime();
             consume(&runtime, columns, rows)
         });
@@ -208,7 +208,7 @@ impl XmlMapping<'_, '_> {
 
         let usage = self.select_rows(&format!("SELECT pg_catalog.has_schema_privilege({literal}, 'USAGE')"))?;
         if usage.concat().first() != Some(&Value::Bool(true)) {
-            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}")));
+            pg_bail!(INSUFFICIENT_PRIVILEGE, "permission denied for schema {schema}");
         }
         self.relations_where(&format!("n.nspname = {literal} AND {VISIBLE_TABLE_CONDITION}"))
     }

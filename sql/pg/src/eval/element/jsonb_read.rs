@@ -5,7 +5,7 @@
 
 use std::{borrow::Cow, ops::Range};
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, json_index, oid};
 
@@ -254,7 +254,7 @@ fn as_text(part: &str) -> Value {
 fn array_length(part: JsonbText<'_>) -> Result<Value> {
     if !part.is_array() {
         let kind = if part.is_object() { "non-array" } else { "scalar" };
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot get array length of a {kind}")));
+        pg_bail!(INVALID_PARAMETER_VALUE, "cannot get array length of a {kind}");
     }
     let length = i32::try_from(part.member_count()).map_err(|_| Error::internal("a jsonb array is too long"))?;
     Ok(Value::Int4(length))

@@ -9,7 +9,7 @@ mod table;
 
 use std::collections::{HashMap, HashSet};
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_types::{Value, oid};
 
 use super::{
@@ -139,11 +139,10 @@ fn object_text(constructor: &JsonCtor, texts: &[Option<String>], is_jsonb: bool)
         let is_absent = absent_on_null && value.is_none();
         match key {
             None if is_jsonb => {
-                let message = format!("argument {}: key must not be null", 2 * at + 1);
-                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                pg_bail!(INVALID_PARAMETER_VALUE, "argument {}: key must not be null", 2 * at + 1);
             }
             None if is_absent && !unique => {}
-            None => return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key")),
+            None => pg_bail!(NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key"),
             Some(key) if unique && !keys.insert(key) => return Err(duplicate_key_error((!is_jsonb).then_some(key))),
             Some(_) if is_absent => {}
             Some(key) => fields.push((key.as_str(), value.as_deref().unwrap_or("null"))),
@@ -167,5 +166,5 @@ fn object_text(constructor: &JsonCtor, texts: &[Option<String>], is_jsonb: bool)
 
 fn duplicate_key_error(key: Option<&str>) -> Error {
     let suffix = key.map(|key| format!(": {key}")).unwrap_or_default();
-    Error::new(SqlState::DUPLICATE_JSON_OBJECT_KEY_VALUE, format!("duplicate JSON object key value{suffix}"))
+    pg_error!(DUPLICATE_JSON_OBJECT_KEY_VALUE, "duplicate JSON object key value{suffix}")
 }

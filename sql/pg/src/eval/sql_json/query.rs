@@ -118,7 +118,7 @@ impl QueryFunction {
         document: JsonbText<'_>,
         runtime: &Runtime<'_>,
     ) -> Result<Result<Option<Value>>> {
-        let misfit = || Err(Error::new(SqlState::DATA_EXCEPTION, "the JSON path does not fit the document"));
+        let misfit = || Err(pg_error!(DATA_EXCEPTION, "the JSON path does not fit the document"));
         if self.call.op == JsonExprOp::Exists {
             return Ok(path
                 .exists(document)?

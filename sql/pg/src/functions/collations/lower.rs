@@ -8,7 +8,7 @@
 //!   a ~ b          refusal(a) ~ b                              if the collation is nondeterministic
 //! ```
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
@@ -255,8 +255,7 @@ impl CollatedOperation<'_> {
         if self.inputs.is_conflict() && kind == "LIKE" || nondeterministic_collator(self.collator(purpose)?).is_none() {
             return Ok(());
         }
-        let message = format!("nondeterministic collations are not supported for {kind}");
-        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+        Err(pg_error!(FEATURE_NOT_SUPPORTED, "nondeterministic collations are not supported for {kind}"))
     }
 
     fn rewrite_call(&self, call: &mut Func) -> Result<()> {

@@ -5,7 +5,7 @@
 
 use std::{cell::OnceCell, collections::BTreeMap};
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_types::{Value, oid};
 
 use super::{COLLATION_FOR, builtin_name, lower::CollatedOperation, nondeterministic_collator, runtime};
@@ -332,8 +332,7 @@ impl<'a> CollationPass<'a> {
     /// Lowers COLLATION FOR. Fails with 42804 for a type without collations.
     fn collation_for(&self, type_oid: u32, operand: ExprCollation) -> Result<Expr> {
         if type_oid != oid::UNKNOWN && self.type_collation(type_oid).collation().is_none() {
-            let message = format!("collations are not supported by type {}", types::shown(type_oid));
-            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            pg_bail!(DATATYPE_MISMATCH, "collations are not supported by type {}", types::shown(type_oid));
         }
         let collation = operand.collation().map_or(Value::Null, |collation| Value::Oid(collation.oid));
         let collation = Expr::new(ExprKind::Const(collation), oid::REGCOLLATION);

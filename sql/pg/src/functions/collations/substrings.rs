@@ -155,7 +155,7 @@ pub(super) fn split_part(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (haystack, delimiter) = Haystack::of_call(arguments)?;
     let mut parts = haystack.split(delimiter)?.into_iter();
     let part = match arguments.get(2).and_then(Value::as_i64).unwrap_or(0) {
-        0 => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "field position must not be zero")),
+        0 => pg_bail!(INVALID_PARAMETER_VALUE, "field position must not be zero"),
         number @ 1.. => parts.nth(number as usize - 1),
         number => parts.nth_back(number.unsigned_abs() as usize - 1),
     };

@@ -63,7 +63,7 @@ fn modulo<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
         && divisor.sign() == NumericSign::Positive
         && divisor.digits().is_empty()
     {
-        return Err(Error::new(SqlState::DIVISION_BY_ZERO, "division by zero"));
+        pg_bail!(DIVISION_BY_ZERO, "division by zero");
     }
     call_builtin(OID, call, arguments)
 }
@@ -72,7 +72,7 @@ fn modulo<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
 fn check_binary_encoding<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     match arguments.get(1).and_then(Value::as_str) {
         Some(name) if !["hex", "base64", "escape"].iter().any(|known| name.eq_ignore_ascii_case(known)) => {
-            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized encoding: \"{name}\"")))
+            Err(pg_error!(INVALID_PARAMETER_VALUE, "unrecognized encoding: \"{name}\""))
         }
         _ => call_builtin(OID, call, arguments),
     }

@@ -1,6 +1,6 @@
 //! Hides what the rupg library has from PostgreSQL 19, because FlareDB follows 18.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_types::{NumericSign, Value};
 
 pub use crate::catalog::builtin::{later_function, later_type};
@@ -12,8 +12,7 @@ pub(crate) fn check_bucket_arguments(arguments: &[Value]) -> Result<()> {
         other => matches!(other, Value::Numeric(value) if value.sign() == NumericSign::NaN),
     };
     if matches!(arguments.last(), Some(Value::Int4(1..))) && arguments.iter().any(is_nan) {
-        let message = "operand, lower bound, and upper bound cannot be NaN";
-        return Err(Error::new(SqlState::INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, message));
+        pg_bail!(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "operand, lower bound, and upper bound cannot be NaN");
     }
     Ok(())
 }

@@ -112,7 +112,7 @@ pub(super) fn push_sparse_key(numbers: impl Iterator<Item = (u32, f64)>, key: &m
 }
 
 fn syntax_error() -> Error {
-    Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "invalid input syntax for cube")
+    pg_error!(INVALID_TEXT_REPRESENTATION, "invalid input syntax for cube")
 }
 
 fn element_error(message: impl Into<String>) -> Error {
@@ -120,7 +120,7 @@ fn element_error(message: impl Into<String>) -> Error {
 }
 
 fn dimensions_error() -> Error {
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, format!("A cube cannot have more than {MAX_DIMENSIONS} dimensions."))
+    pg_error!(PROGRAM_LIMIT_EXCEEDED, "A cube cannot have more than {MAX_DIMENSIONS} dimensions.")
 }
 
 /// Parses numbers with commas between them.

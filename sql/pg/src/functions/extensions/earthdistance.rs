@@ -5,7 +5,7 @@
 
 use std::f64::consts::{PI, TAU};
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_types::Value;
 
 use super::{
@@ -62,11 +62,10 @@ fn chord_of_arc(arc: f64) -> f64 {
 /// Returns the place at a latitude and a longitude in degrees. Fails with 22003 for infinity, and 23514 for NaN.
 fn place(latitude: f64, longitude: f64) -> Result<Value> {
     if latitude.is_infinite() || longitude.is_infinite() {
-        return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "input is out of range"));
+        pg_bail!(NUMERIC_VALUE_OUT_OF_RANGE, "input is out of range");
     }
     if latitude.is_nan() || longitude.is_nan() {
-        let message = "value for domain earth violates check constraint \"on_surface\"";
-        return Err(Error::new(SqlState::CHECK_VIOLATION, message));
+        pg_bail!(CHECK_VIOLATION, "value for domain earth violates check constraint \"on_surface\"");
     }
 
     let latitude = latitude * RADIANS_PER_DEGREE;

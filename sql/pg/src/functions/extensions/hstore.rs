@@ -246,7 +246,7 @@ impl HstoreParser<'_> {
 }
 
 fn null_key_error() -> Error {
-    Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "null value not allowed for hstore key")
+    pg_error!(NULL_VALUE_NOT_ALLOWED, "null value not allowed for hstore key")
 }
 
 /// Decodes the binary format: the number of pairs, then each key and value prefixed with its length. NULL has the
@@ -304,9 +304,7 @@ pub(crate) fn subscript(container: &Value, key: &Value, assigned: Option<&Value>
             interrupt::allocate(4 * [container, new].map(value_bytes).iter().sum::<usize>())?;
             Hstore::from_pairs([(key, new.as_str())].into_iter().chain(old.iter()))?.to_value()
         }
-        (None, Some(_)) => {
-            Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "hstore subscript in assignment must not be null"))
-        }
+        (None, Some(_)) => Err(pg_error!(NULL_VALUE_NOT_ALLOWED, "hstore subscript in assignment must not be null")),
     }
 }
 
@@ -446,7 +444,7 @@ fn record_argument(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<
     let record = match (arguments.first(), &relation) {
         (Some(Value::Record(record)), _) => Record::clone(record),
         (_, Some(_)) => Record::new(columns.iter().map(|column| column.ty).collect(), vec![Value::Null; columns.len()]),
-        _ => return Err(Error::new(SqlState::DATATYPE_MISMATCH, "first argument must be a rowtype")),
+        _ => pg_bail!(DATATYPE_MISMATCH, "first argument must be a rowtype"),
     };
 
     let field = |at: usize| match (columns.get(at), record.names.as_ref().and_then(|names| names.get(at))) {

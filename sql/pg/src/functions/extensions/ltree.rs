@@ -219,10 +219,10 @@ fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 fn elements(value: &Value) -> Result<Vec<&str>> {
     let Value::Array(array) = value else { return Ok(Vec::from_iter(value.as_str())) };
     if array.dims.len() > 1 {
-        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "array must be one-dimensional"));
+        pg_bail!(ARRAY_SUBSCRIPT_ERROR, "array must be one-dimensional");
     }
     let all: Option<Vec<&str>> = array.values.iter().map(|element| element.as_ref()?.as_str()).collect();
-    all.ok_or_else(|| Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array must not contain nulls"))
+    all.ok_or_else(|| pg_error!(NULL_VALUE_NOT_ALLOWED, "array must not contain nulls"))
 }
 
 /// What an operator asks of a path with respect to its other operand.

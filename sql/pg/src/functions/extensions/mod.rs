@@ -243,7 +243,7 @@ fn check_distinct_options(options: &[Option<Node>]) -> Result<()> {
         if let Node::DefElem(option) = option
             && !names.insert(option.defname.as_deref())
         {
-            return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options"));
+            pg_bail!(SYNTAX_ERROR, "conflicting or redundant options");
         }
     }
     Ok(())

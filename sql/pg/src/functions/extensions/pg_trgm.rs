@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_func::{Call, Session};
 use rupg_types::{Array, Value};
 
@@ -96,8 +96,7 @@ fn threshold(call: &Call<'_>, name: &str) -> Result<f32> {
 pub(crate) fn session_threshold(session: &dyn Session, name: &str) -> Result<f32> {
     let setting = session.setting(name);
     let threshold = setting.as_deref().or_else(|| super::default_setting(name)).and_then(|text| text.parse().ok());
-    threshold
-        .ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\"")))
+    threshold.ok_or_else(|| pg_error!(INVALID_PARAMETER_VALUE, "invalid value for parameter \"{name}\""))
 }
 
 /// Hands the trigrams of a text to `take` in order, including duplicates.

@@ -187,10 +187,8 @@ impl Precision {
 
     /// Parses a vector such as `[1, 2.5]`. Fails with 22P02 for bad syntax, and with 22003 for an element out of range.
     fn parse(self, text: &str) -> Result<Vec<f32>> {
-        let malformed = || {
-            let message = format!("invalid input syntax for type {}: \"{text}\"", self.type_name());
-            Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
-        };
+        let malformed =
+            || pg_error!(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type {}: \"{text}\"", self.type_name());
         let unopened = || malformed().with_detail("Vector contents must start with \"[\".");
         let rest = text.trim_ascii().strip_prefix('[').ok_or_else(unopened)?;
         let (list, behind) = rest.split_once(']').ok_or_else(malformed)?;
@@ -221,8 +219,7 @@ impl Precision {
             return Err(data_error(format!("{name} must have at least 1 dimension")));
         }
         if elements.len() > MAX_DIMENSIONS {
-            let message = format!("{name} cannot have more than {MAX_DIMENSIONS} dimensions");
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+            pg_bail!(PROGRAM_LIMIT_EXCEEDED, "{name} cannot have more than {MAX_DIMENSIONS} dimensions");
         }
 
         let mut out = Vec::with_capacity(elements.len() * ELEMENT_TEXT_BYTES);
@@ -303,7 +300,7 @@ fn array_elements(argument: &Value) -> Result<Vec<f32>> {
         Some(Value::Float4(number)) => Ok(*number),
         Some(Value::Float8(number)) => Ok(*number as f32),
         Some(Value::Numeric(number)) => Ok(number.to_f64() as f32),
-        _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array must not contain nulls")),
+        _ => Err(pg_error!(NULL_VALUE_NOT_ALLOWED, "array must not contain nulls")),
     };
     array.values.iter().map(element).collect()
 }

@@ -153,7 +153,7 @@ impl VectorIndex {
 
         let (vector_type, metric) = operator_class(clauses, VectorType::from_oid(type_oid), type_name)?;
         if type_oid == oid::VARBIT {
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("type not supported for {method} index")));
+            pg_bail!(FEATURE_NOT_SUPPORTED, "type not supported for {method} index");
         }
 
         let dimensions =
@@ -261,9 +261,7 @@ fn operator_class(
     vector_type: Option<VectorType>,
     type_name: &str,
 ) -> Result<(VectorType, Metric)> {
-    let undefined = |description: String| {
-        Error::new(SqlState::UNDEFINED_OBJECT, format!("{description} for access method \"{method}\""))
-    };
+    let undefined = |description: String| pg_error!(UNDEFINED_OBJECT, "{description} for access method \"{method}\"");
     let name = match class.or(default_class(method).filter(|_| vector_type == Some(VectorType::Vector))) {
         Some(name) => name,
         None => {
@@ -284,10 +282,7 @@ fn operator_class(
     };
     match classes.find(has_name) {
         Some(class) if Some(class.0) == vector_type => Ok(class),
-        Some(_) => {
-            let message = format!("operator class \"{name}\" does not accept data type {type_name}");
-            Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
-        }
+        Some(_) => Err(pg_error!(DATATYPE_MISMATCH, "operator class \"{name}\" does not accept data type {type_name}")),
         None => Err(undefined(format!("operator class \"{name}\" does not exist"))),
     }
 }

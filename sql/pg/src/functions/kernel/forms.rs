@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_func::Session;
 use rupg_types::{Array, Recv, Value, oid};
 
@@ -112,7 +112,7 @@ fn decode_exactly(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value
     let value = read(&mut bytes)?;
     match bytes.remaining() {
         0 => Ok(value),
-        _ => Err(Error::new(SqlState::INVALID_BINARY_REPRESENTATION, "incorrect binary data format")),
+        _ => Err(pg_error!(INVALID_BINARY_REPRESENTATION, "incorrect binary data format")),
     }
 }
 

@@ -91,7 +91,7 @@ pub fn modifier_input(type_oid: u32, words: &[String], warnings: &mut Vec<Error>
         },
         _ => {
             let name = catalog::type_of(type_oid).map_or_else(String::new, |row| row.name.clone());
-            Err(Error::new(SqlState::SYNTAX_ERROR, format!("type modifier is not allowed for type \"{name}\"")))
+            Err(pg_error!(SYNTAX_ERROR, "type modifier is not allowed for type \"{name}\""))
         }
     }
 }

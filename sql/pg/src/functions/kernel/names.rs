@@ -172,20 +172,18 @@ impl NameResolver {
 
         let mut candidates = match parts[..] {
             [name] if kind == RegKind::Namespace => return self.schema(name),
-            _ if kind == RegKind::Namespace => return Err(Error::new(SqlState::INVALID_NAME, "invalid name syntax")),
+            _ if kind == RegKind::Namespace => pg_bail!(INVALID_NAME, "invalid name syntax"),
             [name] => on_path(catalog, &self.session.schemas, kind, name),
             [database, _, _] if database != self.session.database => {
                 let shown = if kind == RegKind::Class { format!("\"{dotted}\"") } else { dotted };
-                let message = format!("cross-database references are not implemented: {shown}");
-                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                pg_bail!(FEATURE_NOT_SUPPORTED, "cross-database references are not implemented: {shown}");
             }
             [schema, name] | [_, schema, name] => {
                 self.schema(schema).map_or_else(|_| Vec::new(), |namespace| in_schema(catalog, kind, namespace, name))
             }
             _ => {
                 let subject = if kind == RegKind::Class { "relation" } else { "qualified" };
-                let message = format!("improper {subject} name (too many dotted names): {dotted}");
-                return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+                pg_bail!(SYNTAX_ERROR, "improper {subject} name (too many dotted names): {dotted}");
             }
         };
 
@@ -193,10 +191,8 @@ impl NameResolver {
         match candidates[..] {
             [(object, _)] => Ok(object),
             [] => Err(undefined_object(kind, text, &dotted)),
-            _ if kind == RegKind::Oper => {
-                Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("more than one operator named {text}")))
-            }
-            _ => Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("more than one function named \"{text}\""))),
+            _ if kind == RegKind::Oper => Err(pg_error!(AMBIGUOUS_FUNCTION, "more than one operator named {text}")),
+            _ => Err(pg_error!(AMBIGUOUS_FUNCTION, "more than one function named \"{text}\"")),
         }
     }
 
@@ -204,7 +200,7 @@ impl NameResolver {
     pub(crate) fn schema(&self, name: &str) -> Result<u32> {
         let temporary = self.session.schemas.iter().find(|schema| name == "pg_temp" && schema.starts_with("pg_temp_"));
         let schema = self.catalog.schema_named(temporary.map_or(name, String::as_str));
-        let missing = || Error::new(SqlState::UNDEFINED_SCHEMA, format!("schema \"{name}\" does not exist"));
+        let missing = || pg_error!(UNDEFINED_SCHEMA, "schema \"{name}\" does not exist");
         schema.map(|schema| schema.oid).ok_or_else(missing)
     }
 
@@ -240,9 +236,9 @@ impl NameResolver {
         };
         let types = items.iter().take(MAX_ARGUMENTS + 1).map(type_of).collect::<Result<Vec<_>>>()?;
 
-        let too_many = Error::new(SqlState::TOO_MANY_ARGUMENTS, "too many arguments");
+        let too_many = pg_error!(TOO_MANY_ARGUMENTS, "too many arguments");
         match (kind, types.len()) {
-            (RegKind::Operator, 1) => Err(Error::new(SqlState::UNDEFINED_PARAMETER, "missing argument")
+            (RegKind::Operator, 1) => Err(pg_error!(UNDEFINED_PARAMETER, "missing argument")
                 .with_hint("Use NONE to denote the missing argument of a unary operator.")),
             (RegKind::Operator, 0 | 3..) => Err(too_many.with_hint("Provide two argument types for operator.")),
             (_, count) if count > MAX_ARGUMENTS => Err(too_many),
@@ -254,7 +250,7 @@ impl NameResolver {
 fn undefined_object(kind: RegKind, text: &str, name: &str) -> Error {
     let (state, subject) = match kind.oid() {
         oid::REGOPER | oid::REGOPERATOR => {
-            return Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {text}"));
+            return pg_error!(UNDEFINED_FUNCTION, "operator does not exist: {text}");
         }
         oid::REGPROC | oid::REGPROCEDURE => (SqlState::UNDEFINED_FUNCTION, format!("function \"{text}\"")),
         oid::REGCLASS => (SqlState::UNDEFINED_TABLE, format!("relation \"{name}\"")),

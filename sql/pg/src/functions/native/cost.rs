@@ -1,6 +1,6 @@
 //! What a call may cost in time and memory, judged by its arguments.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::Value;
 
@@ -78,7 +78,7 @@ impl Estimate {
     /// Fails like [`Cost::admit`].
     pub(crate) fn admit(self) -> Result<()> {
         if self.steps > MAX_UNCHECKED_STEPS {
-            let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the arguments are too large for this function");
+            let error = pg_error!(PROGRAM_LIMIT_EXCEEDED, "the arguments are too large for this function");
             let error = error.with_detail("The call would run for long, and could not be cancelled.");
             return Err(error.with_hint("Call it with shorter arguments."));
         }

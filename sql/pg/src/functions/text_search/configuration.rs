@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rupg_analyze::tsdict;
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::{Call, Session};
 use rupg_types::{Array, TSVECTOR_MAX_WORD, Value};
 
@@ -87,7 +87,7 @@ impl<'a> Configuration<'a> {
         loop {
             match parser.next_token()? {
                 Some((_, token)) if token.len() > TSVECTOR_MAX_WORD => {
-                    let notice = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "word is too long to be indexed");
+                    let notice = pg_error!(PROGRAM_LIMIT_EXCEEDED, "word is too long to be indexed");
                     let detail = format!("Words longer than {TSVECTOR_MAX_WORD} characters are ignored.");
                     self.session.warn(notice.with_detail(detail).as_notice());
                 }

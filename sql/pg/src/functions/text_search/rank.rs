@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::{Array, Lexeme, QueryItem, TSQUERY_AND, TSQUERY_PHRASE, Value, position_of, weight_of};
 
@@ -40,13 +40,13 @@ struct Ranking<'a> {
 /// Reads an array of weights. A negative one stands for the default.
 fn read_weights(array: &Array<Value>) -> Result<[f32; 4]> {
     if array.dims.len() != 1 {
-        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "array of weight must be one-dimensional"));
+        pg_bail!(ARRAY_SUBSCRIPT_ERROR, "array of weight must be one-dimensional");
     }
     if array.values.len() < DEFAULT_WEIGHTS.len() {
-        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "array of weight is too short"));
+        pg_bail!(ARRAY_SUBSCRIPT_ERROR, "array of weight is too short");
     }
     if array.values.contains(&None) {
-        return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array of weight must not contain nulls"));
+        pg_bail!(NULL_VALUE_NOT_ALLOWED, "array of weight must not contain nulls");
     }
 
     let weights: [f32; 4] = std::array::from_fn(|at| match array.values[at] {
@@ -54,7 +54,7 @@ fn read_weights(array: &Array<Value>) -> Result<[f32; 4]> {
         _ => DEFAULT_WEIGHTS[at],
     });
     if weights.iter().any(|weight| *weight > 1.0) {
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "weight out of range"));
+        pg_bail!(INVALID_PARAMETER_VALUE, "weight out of range");
     }
     Ok(weights)
 }

@@ -5,7 +5,7 @@
 
 use std::cmp::{Ordering, Reverse};
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::{QueryItem, TSQUERY_AND, TSQUERY_NOT, TSQUERY_OR, TSQUERY_PHRASE, Value, oid};
 
@@ -227,7 +227,7 @@ pub(crate) fn by_rows(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
     let (types, rows) = call.session.run_query(text_at(arguments, 1)?)?;
     if types != [oid::TSQUERY; 2] {
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "ts_rewrite query must return two tsquery columns"));
+        pg_bail!(INVALID_PARAMETER_VALUE, "ts_rewrite query must return two tsquery columns");
     }
 
     let mut tree = Tree::canonical(query)?;

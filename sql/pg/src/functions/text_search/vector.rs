@@ -104,7 +104,7 @@ pub(crate) fn statistics(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec
 
     let (types, rows) = call.session.run_query(text_at(arguments, 0)?)?;
     if !matches!(types[..], [only] if catalog::types::base_type(only) == oid::TSVECTOR) {
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "ts_stat query must return one tsvector column"));
+        pg_bail!(INVALID_PARAMETER_VALUE, "ts_stat query must return one tsvector column");
     }
 
     let mut counts = BTreeMap::<&str, [i32; 2]>::new();

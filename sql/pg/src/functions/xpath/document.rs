@@ -6,7 +6,7 @@ use std::{
 };
 
 use roxmltree::{Document, Node, NodeType, ParsingOptions};
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 
 use crate::{functions::native, interrupt, parse::parsed::not_yet};
 
@@ -194,7 +194,7 @@ impl XmlDocument {
 
     /// Fails with 2200M unless `text` is a well-formed document. That check also limits the depth of its elements.
     pub fn parse(text: &str) -> Result<XmlDocument> {
-        let invalid = || Error::new(SqlState::INVALID_XML_DOCUMENT, "could not parse XML document");
+        let invalid = || pg_error!(INVALID_XML_DOCUMENT, "could not parse XML document");
         native::xml::admit_tree(text)?;
         rupg_types::xml_in(text.as_bytes(), true, &mut |_| {}).map_err(|_| invalid())?;
 

@@ -3,7 +3,7 @@
 //! White space between elements is dropped, and each child gets a line of its own. An element that contains text stays
 //! on one line with all its descendants, because more white space would change that text.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 
 use super::document::{NodeKind, XmlDocument, make_room, write_text};
 use crate::parse::parsed::not_yet;
@@ -122,7 +122,7 @@ fn indent_content(content: &str) -> Result<String> {
 /// with 0A000 for a document type declaration that has more than a name or follows a comment.
 pub(crate) fn indent(text: &str, is_document: bool) -> Result<String> {
     if is_document && !super::is_document(text)? {
-        return Err(Error::new(SqlState::NOT_AN_XML_DOCUMENT, "not an XML document"));
+        pg_bail!(NOT_AN_XML_DOCUMENT, "not an XML document");
     }
 
     let (declaration, body) = split_declaration(text);

@@ -60,7 +60,7 @@ fn evaluate_path(call: &Call<'_>, arguments: &[Value]) -> Result<Option<(XmlDocu
         _ => return Ok(None),
     };
     if path.is_empty() {
-        return Err(Error::new(SqlState::DATA_EXCEPTION, "empty XPath expression"));
+        pg_bail!(DATA_EXCEPTION, "empty XPath expression");
     }
 
     let tree = XmlDocument::parse(text)?;
@@ -76,14 +76,14 @@ fn evaluate_path(call: &Call<'_>, arguments: &[Value]) -> Result<Option<(XmlDocu
 /// Reads a two-dimensional array as pairs of a prefix and a namespace URI.
 fn read_namespaces(pairs: &Array<Value>) -> Result<Vec<(&str, &str)>> {
     if !pairs.values.is_empty() && !matches!(&pairs.dims[..], [_, second] if second.len == 2) {
-        return Err(Error::new(SqlState::DATA_EXCEPTION, "invalid array for XML namespace mapping")
+        return Err(pg_error!(DATA_EXCEPTION, "invalid array for XML namespace mapping")
             .with_detail("The array must be two-dimensional with length of the second axis equal to 2.".to_owned()));
     }
 
     let mut namespaces = Vec::new();
     for pair in pairs.values.chunks(2) {
         let [Some(Value::Text(prefix)), Some(Value::Text(uri))] = pair else {
-            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "neither namespace name nor URI may be null"));
+            pg_bail!(NULL_VALUE_NOT_ALLOWED, "neither namespace name nor URI may be null");
         };
         namespaces.push((prefix.as_str(), uri.as_str()));
     }

@@ -1,6 +1,6 @@
 //! The grammar of XPath 1.0 (sections 2 and 3). Pure logic, without I/O.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 
 use super::document::NodeKind;
 use crate::{interrupt, parse::parsed::not_yet};
@@ -65,7 +65,7 @@ pub(super) struct NodeTest {
 
 /// Returns the error for a path that is malformed or has an operand of the wrong type.
 pub(super) fn invalid_path_error(detail: impl Into<String>) -> Error {
-    Error::new(SqlState::DATA_EXCEPTION, "invalid XPath expression").with_detail(detail.into())
+    pg_error!(DATA_EXCEPTION, "invalid XPath expression").with_detail(detail.into())
 }
 
 /// Parses an expression. `namespaces` has the URI of each prefix. Fails with 22000 for a malformed expression, and with
@@ -122,7 +122,7 @@ impl<'a> Parser<'a> {
 
     fn expression(&mut self) -> Result<Expr> {
         if self.depth == MAX_DEPTH {
-            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "XPath expression is nested too deeply"));
+            pg_bail!(STATEMENT_TOO_COMPLEX, "XPath expression is nested too deeply");
         }
         self.depth += 1;
         let expr = self.binary(0);

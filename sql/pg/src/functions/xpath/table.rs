@@ -1,6 +1,6 @@
 //! Finds the rows and cells of XMLTABLE (manual, 9.15.3.3).
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_types::oid;
 
 use super::{
@@ -21,7 +21,7 @@ pub(crate) fn rows(
     let tree = XmlDocument::parse(document)?;
 
     let parse = |path: &str, kind: &str| match path {
-        "" => Err(Error::new(SqlState::DATA_EXCEPTION, format!("{kind} path filter must not be empty string"))),
+        "" => Err(pg_error!(DATA_EXCEPTION, "{kind} path filter must not be empty string")),
         _ => syntax::parse(path, namespaces),
     };
     let row_path = parse(row_path, "row")?;
@@ -48,8 +48,7 @@ fn column_text(tree: &XmlDocument, result: XPathValue, ty: u32) -> Result<Option
             parts.concat()
         }
         XPathValue::Nodes(nodes) if nodes.len() > 1 => {
-            let message = "more than one value returned by column XPath expression";
-            return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
+            pg_bail!(CARDINALITY_VIOLATION, "more than one value returned by column XPath expression");
         }
         XPathValue::Boolean(truth) if crate::catalog::type_of(ty).is_some_and(|row| row.category == b'N') => {
             u8::from(truth).to_string()

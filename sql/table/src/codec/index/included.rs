@@ -14,7 +14,7 @@
 use bytes::BufMut;
 use catalog::{
     TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     types::{ColumnType, Datum},
 };
 
@@ -85,8 +85,7 @@ impl IncludedColumns {
 
         let bytes = out.len() - start;
         if bytes > MAX_BYTES {
-            let message = format!("index row requires {bytes} bytes, maximum size is {MAX_BYTES}");
-            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+            sql_bail!(PROGRAM_LIMIT_EXCEEDED, "index row requires {bytes} bytes, maximum size is {MAX_BYTES}");
         }
         Ok(())
     }

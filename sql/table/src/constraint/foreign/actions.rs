@@ -11,7 +11,7 @@ use bytes::Bytes;
 use catalog::{
     ForeignKeyDescriptor, Table,
     access::Securable,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     foreign_key::Action,
     name::quoted,
     types::{ColumnType, Datum, FormatSettings},
@@ -452,7 +452,6 @@ fn assignment_cast(
 
     let to = column.column_type.pg_type.sql_name();
     let from = from.pg_type.sql_name();
-    let message = format!("column \"{}\" is of type {to} but expression is of type {from}", column.name);
-    Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
+    Err(sql_error!(DATATYPE_MISMATCH, "column \"{}\" is of type {to} but expression is of type {from}", column.name)
         .with_hint("You will need to rewrite or cast the expression."))
 }

@@ -22,7 +22,7 @@ use analyzer::{Analyzer, Coercion, KeyEquality};
 use bytes::{Bytes, BytesMut};
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     types::{ColumnType, Datum, FormatSettings, PgType, datetime::DAY_US, values},
 };
 use parking_lot::Mutex;
@@ -294,8 +294,7 @@ impl KeyComparison {
         for place in places {
             let column_values = self.columns[place].equal_values(side, &values[place], &self.zone)?;
             if keys.len() * column_values.len() > MAX_EQUAL_KEYS {
-                let message = format!("a value of a foreign key equals more than {MAX_EQUAL_KEYS} keys");
-                return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+                sql_bail!(PROGRAM_LIMIT_EXCEEDED, "a value of a foreign key equals more than {MAX_EQUAL_KEYS} keys");
             }
 
             let prefixes = std::mem::take(&mut keys);

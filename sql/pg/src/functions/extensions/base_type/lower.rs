@@ -8,7 +8,7 @@
 //!
 //! Both the row executor and the columnar engine run the lowered query.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
@@ -257,7 +257,7 @@ fn lower_call(function: &mut u32, args: &mut [Expr]) -> Result<()> {
         }
     } else if (matches!(name, "min" | "max") || name.starts_with("enum_")) && has_extension_type(first) {
         let description = format!("function {name}({})", type_name(first));
-        let missing = || Error::new(SqlState::UNDEFINED_FUNCTION, format!("{description} does not exist"));
+        let missing = || pg_error!(UNDEFINED_FUNCTION, "{description} does not exist");
         return Err(if find_through_domains(first).is_some() { missing() } else { not_yet(&description) });
     }
     Ok(())

@@ -75,7 +75,7 @@ impl<'a> PatternLevel<'a> {
             item.alternatives.push(scanner.read_label_pattern()?);
             while scanner.accept('|') {
                 if item.alternatives.len() == MAX_ALTERNATIVES {
-                    let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "lquery level has too many variants");
+                    let error = pg_error!(PROGRAM_LIMIT_EXCEEDED, "lquery level has too many variants");
                     return Err(error
                         .with_detail(format!("Number of variants exceeds the maximum allowed ({MAX_ALTERNATIVES}).")));
                 }
@@ -97,7 +97,7 @@ impl<'a> PatternLevel<'a> {
             let high = high.unwrap_or(MAX_LEVELS);
             if low > high {
                 let detail = format!("Low limit ({low}) is greater than high limit ({high}), at character {position}.");
-                return Err(Error::new(SqlState::SYNTAX_ERROR, "lquery syntax error").with_detail(detail));
+                return Err(pg_error!(SYNTAX_ERROR, "lquery syntax error").with_detail(detail));
             }
 
             scanner.expect('}')?;
@@ -138,7 +138,7 @@ fn parse_repeat_bound(scanner: &mut Scanner<'_>, which: &str) -> Result<Option<u
     match digits.parse::<usize>() {
         _ if digits.is_empty() => Ok(None),
         Ok(limit @ 0..=MAX_LEVELS) => Ok(Some(limit)),
-        _ => Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "lquery syntax error").with_detail(format!(
+        _ => Err(pg_error!(PROGRAM_LIMIT_EXCEEDED, "lquery syntax error").with_detail(format!(
             "{which} limit ({digits}) exceeds the maximum allowed ({MAX_LEVELS}), at character {position}."
         ))),
     }

@@ -1,6 +1,6 @@
 //! `ltxtquery`: a Boolean condition on the labels of a path in any order, such as `Europe & Russia*@ & !Transport`.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 
 use super::word::{LabelPattern, Scanner, is_label_letter};
 use crate::interrupt;
@@ -18,10 +18,6 @@ enum Term<'a> {
     Not,
     And,
     Or,
-}
-
-fn syntax_error(message: &str) -> Error {
-    Error::new(SqlState::SYNTAX_ERROR, message)
 }
 
 /// The type's input function: validates a query, and returns its output form.
@@ -61,7 +57,7 @@ impl<'a> TextQuery<'a> {
         let mut query = TextQuery(Vec::new());
         let mut scanner = Scanner::new("ltxtquery", text);
         query.disjunction(&mut scanner, 0)?;
-        scanner.finish().map(|()| query).map_err(|_| syntax_error("syntax error"))
+        scanner.finish().map(|()| query).map_err(|_| pg_error!(SYNTAX_ERROR, "syntax error"))
     }
 
     fn disjunction(&mut self, scanner: &mut Scanner<'a>, depth: usize) -> Result<()> {
@@ -84,7 +80,7 @@ impl<'a> TextQuery<'a> {
 
     fn operand(&mut self, scanner: &mut Scanner<'a>, depth: usize) -> Result<()> {
         if depth > MAX_DEPTH || self.0.len() > MAX_TERMS {
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "ltxtquery is too large"));
+            pg_bail!(PROGRAM_LIMIT_EXCEEDED, "ltxtquery is too large");
         }
         if accept(scanner, '!') {
             self.operand(scanner, depth + 1)?;
@@ -92,15 +88,15 @@ impl<'a> TextQuery<'a> {
         } else if accept(scanner, '(') {
             self.disjunction(scanner, depth + 1)?;
             if !accept(scanner, ')') {
-                return Err(syntax_error("syntax error"));
+                pg_bail!(SYNTAX_ERROR, "syntax error");
             }
         } else if scanner.peek().is_some_and(is_label_letter) {
             self.0.push(Term::Word(scanner.read_label_pattern()?));
             if scanner.peek().is_some_and(is_label_letter) {
-                return Err(syntax_error("modifiers syntax error"));
+                pg_bail!(SYNTAX_ERROR, "modifiers syntax error");
             }
         } else {
-            return Err(syntax_error("operand syntax error"));
+            pg_bail!(SYNTAX_ERROR, "operand syntax error");
         }
         Ok(())
     }

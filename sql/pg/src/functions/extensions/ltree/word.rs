@@ -118,7 +118,7 @@ impl<'a> Scanner<'a> {
         if self.rest.is_empty() {
             Error::new(SqlState::SYNTAX_ERROR, message).with_detail("Unexpected end of input.")
         } else {
-            Error::new(SqlState::SYNTAX_ERROR, format!("{message} at character {}", self.position))
+            pg_error!(SYNTAX_ERROR, "{message} at character {}", self.position)
         }
     }
 
@@ -129,7 +129,7 @@ impl<'a> Scanner<'a> {
         match label.chars().count() {
             0 => Err(self.syntax_error()),
             length if length <= MAX_LABEL => Ok(label),
-            length => Err(Error::new(SqlState::NAME_TOO_LONG, "label string is too long").with_detail(format!(
+            length => Err(pg_error!(NAME_TOO_LONG, "label string is too long").with_detail(format!(
                 "Label length is {length}, must be at most {}, at character {}.",
                 MAX_LABEL, self.position
             ))),

@@ -1,7 +1,7 @@
 //! OpenPGP's ASCII armor (RFC 4880, section 6): `armor`, `dearmor` and `pgp_armor_headers`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_types::{Record, Value, oid};
 
 use super::cipher::crypto_error;
@@ -28,14 +28,11 @@ fn checksum(data: &[u8]) -> Result<[u8; 3]> {
 fn header_parts<'a>(parts: Option<&'a Value>, description: &str) -> Result<Vec<&'a str>> {
     let Some(Value::Array(parts)) = parts else { return Ok(Vec::new()) };
     if parts.dims.len() > 1 {
-        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts"));
+        pg_bail!(ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts");
     }
 
     let checked = |part: &'a Option<Value>| match part.as_ref().and_then(Value::as_str) {
-        None => Err(Error::new(
-            SqlState::NULL_VALUE_NOT_ALLOWED,
-            format!("null value not allowed for header {description}"),
-        )),
+        None => Err(pg_error!(NULL_VALUE_NOT_ALLOWED, "null value not allowed for header {description}")),
         Some(part) if !part.is_ascii() => {
             Err(invalid_parameter_error(format!("header {description} must not contain non-ASCII characters")))
         }
@@ -55,7 +52,7 @@ pub(super) fn armor(arguments: &[Value]) -> Result<Value> {
     let keys = header_parts(arguments.get(1), "key")?;
     let values = header_parts(arguments.get(2), "value")?;
     if keys.len() != values.len() {
-        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
+        pg_bail!(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions");
     }
 
     let data = bytes_argument(arguments, 0);

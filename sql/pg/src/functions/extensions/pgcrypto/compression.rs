@@ -5,7 +5,7 @@ use miniz_oxide::{
     deflate::{core::CompressorOxide, stream::deflate},
     inflate::stream::{InflateState, inflate},
 };
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 
 use super::cipher::crypto_error;
 use crate::{extensions::PIECE_BYTES, interrupt};
@@ -26,8 +26,7 @@ fn run(
 
         let length = output.len() + result.bytes_written;
         if length > max_bytes {
-            let message = format!("a compressed PGP message has more than {max_bytes} bytes");
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+            pg_bail!(PROGRAM_LIMIT_EXCEEDED, "a compressed PGP message has more than {max_bytes} bytes");
         }
         if length > output.capacity() {
             interrupt::allocate(2 * length)?;

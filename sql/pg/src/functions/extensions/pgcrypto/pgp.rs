@@ -6,7 +6,7 @@
 
 use md5::{Digest, Md5};
 use miniz_oxide::DataFormat;
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_types::Value;
 use sha1::Sha1;
@@ -400,7 +400,7 @@ pub(super) fn decrypt(arguments: &[Value], is_text: bool) -> Result<Value> {
     if !matches!(format, b't' | b'u') {
         return Err(crypto_error("Not text data"));
     }
-    let not_text = || Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"");
+    let not_text = || pg_error!(CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"");
     let text = String::from_utf8(data).ok().filter(|text| !text.contains('\0')).ok_or_else(not_text)?;
     Ok(Value::Text(if options.converts_line_ends { text.replace("\r\n", "\n") } else { text }))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_types::{Recv, Value, oid};
 
 use super::{Precision, array_elements, check_dimensions, data_error, out_of_range_error, push_element};
@@ -46,10 +46,6 @@ struct SparseVector {
     elements: BTreeMap<u32, f32>,
 }
 
-fn limit_error(message: String) -> Error {
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-}
-
 /// Parses an integer. One out of range becomes the nearest that is not.
 fn parse_integer(text: &str) -> Option<i64> {
     let text = text.trim_ascii();
@@ -64,7 +60,7 @@ impl SparseVector {
             return Err(data_error("sparsevec must have at least 1 dimension"));
         }
         if dimensions > MAX_DIMENSIONS {
-            return Err(limit_error(format!("sparsevec cannot have more than {MAX_DIMENSIONS} dimensions")));
+            pg_bail!(PROGRAM_LIMIT_EXCEEDED, "sparsevec cannot have more than {MAX_DIMENSIONS} dimensions");
         }
 
         let mut elements = BTreeMap::new();
@@ -80,7 +76,7 @@ impl SparseVector {
                 return Err(data_error("sparsevec indices must not contain duplicates"));
             }
             if elements.len() > MAX_ELEMENTS {
-                return Err(limit_error(format!("sparsevec cannot have more than {MAX_ELEMENTS} non-zero elements")));
+                pg_bail!(PROGRAM_LIMIT_EXCEEDED, "sparsevec cannot have more than {MAX_ELEMENTS} non-zero elements");
             }
         }
 
@@ -93,10 +89,8 @@ impl SparseVector {
 
     /// Fails with 22P02 for bad syntax, with 22003 for an element out of range, and as [`SparseVector::new`] does.
     fn parse(text: &str) -> Result<Self> {
-        let malformed = || {
-            let message = format!("invalid input syntax for type sparsevec: \"{text}\"");
-            Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
-        };
+        let malformed =
+            || pg_error!(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type sparsevec: \"{text}\"");
 
         let (list, rest) =
             text.trim_ascii().strip_prefix('{').and_then(|rest| rest.split_once('}')).ok_or_else(malformed)?;

@@ -2,7 +2,7 @@
 //!
 //! They only split the text. Each part goes back to [`kernel::input`], which knows all types and their costs.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::{Call, Session};
 use rupg_types::{RANGE_EMPTY, RANGE_LB_INC, RANGE_UB_INC, Range, Record, TypeError, Value, oid};
 
@@ -86,8 +86,7 @@ fn element_count(text: &str, delimiter: u8) -> Result<usize> {
 
 fn record(relation: &catalog::Relation, text: &str, session: &dyn Session) -> Result<Value> {
     let malformed = |detail: &str| {
-        Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("malformed record literal: \"{text}\""))
-            .with_detail(detail)
+        pg_error!(INVALID_TEXT_REPRESENTATION, "malformed record literal: \"{text}\"").with_detail(detail)
     };
     let is_space = |letter: char| letter.is_ascii_whitespace() || letter == '\x0b';
     interrupt::allocate(2 * text.len())?;

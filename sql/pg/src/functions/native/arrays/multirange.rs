@@ -1,6 +1,6 @@
 //! Makes multiranges of ranges in any order (manual, 8.17).
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::{Range, Value};
 
@@ -56,15 +56,14 @@ fn sorted(type_oid: u32, ranges: Vec<Range>) -> Result<Vec<Range>> {
 pub(super) fn from_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Array(array)] = arguments else { return Err(wrong_arguments()) };
     if array.dims.len() > 1 {
-        let message = "multiranges cannot be constructed from multidimensional arrays";
-        return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
+        pg_bail!(CARDINALITY_VIOLATION, "multiranges cannot be constructed from multidimensional arrays");
     }
 
     interrupt::allocate(size_of_arguments(arguments))?;
     let mut ranges = Vec::with_capacity(array.values.len());
     for element in &array.values {
         let Some(Value::Range(range)) = element else {
-            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "multirange values cannot contain null members"));
+            pg_bail!(NULL_VALUE_NOT_ALLOWED, "multirange values cannot contain null members");
         };
         ranges.push(Range::clone(range));
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::{Array, Value};
 
@@ -92,7 +92,7 @@ fn has_element(call: &Call<'_>, needles: &Value, haystack: &Value, is_wanted: bo
     let (Value::Array(needles), Value::Array(haystack)) = (needles, haystack) else { return Err(wrong_arguments()) };
     let type_oid = element_type(call, 0);
     if catalog::types::base_type(type_oid) != catalog::types::base_type(element_type(call, 1)) {
-        return Err(Error::new(SqlState::DATATYPE_MISMATCH, "cannot compare arrays of different element types"));
+        pg_bail!(DATATYPE_MISMATCH, "cannot compare arrays of different element types");
     }
 
     let mut haystack = Haystack { type_oid, elements: &haystack.values, searches: 0, keys: None };
@@ -129,8 +129,7 @@ fn first_subscript(array: &Array<Value>) -> Result<i64> {
         [] => Ok(1),
         [only] => Ok(only.lower.into()),
         _ => {
-            let message = "searching for elements in multidimensional arrays is not supported";
-            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+            Err(pg_error!(FEATURE_NOT_SUPPORTED, "searching for elements in multidimensional arrays is not supported"))
         }
     }
 }
@@ -143,7 +142,7 @@ pub(super) fn position(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 
     let Some(start) = start.first().map_or(Some(first), Value::as_i64) else {
-        return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "initial position must not be null"));
+        pg_bail!(NULL_VALUE_NOT_ALLOWED, "initial position must not be null");
     };
     let start = start.max(first);
     let rest = array.values.get((start - first) as usize..).unwrap_or_default();
@@ -169,8 +168,7 @@ pub(super) fn positions(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 pub(super) fn replace(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Array(array), old, new @ ..] = arguments else { return Ok(Value::Null) };
     if new.is_empty() && array.dims.len() > 1 {
-        let message = "removing elements from multidimensional arrays is not supported";
-        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        pg_bail!(FEATURE_NOT_SUPPORTED, "removing elements from multidimensional arrays is not supported");
     }
 
     let needle = Needle::new(element_type(call, 0), old);

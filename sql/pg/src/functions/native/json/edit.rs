@@ -153,7 +153,7 @@ fn parse_container<'a>(text: &'a str, scalar_message: &str) -> Result<Document<'
 /// Returns the elements of the second argument. Fails with 2202E if it has several dimensions.
 fn list_argument(arguments: &[Value]) -> Result<Vec<Option<&str>>> {
     if matches!(arguments.get(1), Some(Value::Array(array)) if array.dims.len() > 1) {
-        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts"));
+        pg_bail!(ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts");
     }
     Ok(array_argument(arguments, 1)?.collect())
 }
@@ -175,8 +175,7 @@ fn locate(container: Node<'_>, step: &str, level: usize) -> Result<Result<usize,
     }
 
     let index = json_index(step).ok_or_else(|| {
-        let message = format!("path element at position {} is not an integer: \"{step}\"", level + 1);
-        Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
+        pg_error!(INVALID_TEXT_REPRESENTATION, "path element at position {} is not an integer: \"{step}\"", level + 1)
     })?;
     Ok(locate_element(container, index.into()))
 }
@@ -203,8 +202,7 @@ fn change_path(arguments: &[Value], change: Change<'_>) -> Result<Value> {
     }
     for (level, step) in path.iter().enumerate() {
         let Some(step) = step else {
-            let message = format!("path element at position {} is null", level + 1);
-            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+            pg_bail!(NULL_VALUE_NOT_ALLOWED, "path element at position {} is null", level + 1);
         };
         if !node.is_container() {
             break;
@@ -270,7 +268,7 @@ pub(super) fn jsonb_set_lax(call: &Call<'_>, arguments: &[Value]) -> Result<Valu
         Some(treatment) if treatment == "use_json_null" || !value.is_null() => jsonb_set(call, arguments),
         Some("delete_key") => delete_path(call, arguments),
         Some("return_target") => text_value(target.as_str().unwrap_or_default()),
-        Some("raise_exception") => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "JSON value must not be null")
+        Some("raise_exception") => Err(pg_error!(NULL_VALUE_NOT_ALLOWED, "JSON value must not be null")
             .with_detail("Exception was raised because null_value_treatment is \"raise_exception\".")
             .with_hint(
                 "To avoid, either change the null_value_treatment argument or ensure that an SQL NULL is not passed.",

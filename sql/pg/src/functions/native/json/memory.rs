@@ -1,6 +1,6 @@
 //! A vector and a text that ask for their memory before they grow.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_types::Value;
 
 use crate::{functions::jsonb_index::needs_escapes, interrupt, text_buffer::MAX_VALUE_BYTES};
@@ -34,7 +34,7 @@ pub(super) fn text_value(text: &str) -> Result<Value> {
 }
 
 pub(super) fn too_long_error() -> Error {
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "JSON value is too long").with_detail("Its text may have 1 GB.")
+    pg_error!(PROGRAM_LIMIT_EXCEEDED, "JSON value is too long").with_detail("Its text may have 1 GB.")
 }
 
 /// The text of a result. Appending fails like [`interrupt::allocate`], and with 54000 beyond [`MAX_VALUE_BYTES`].

@@ -7,7 +7,7 @@
 use std::f64::consts::{LN_10, LOG2_10, LOG10_E};
 
 use bigdecimal::{One, Signed, Zero, num_bigint::BigInt};
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_types::{Numeric, NumericSign, Value};
 
@@ -196,7 +196,7 @@ pub(super) fn log(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         return call_borrowed(LN, 0, call, &[Value::Numeric(invalid.clone())]);
     }
     if base.compare(&Numeric::from_integer(1)).is_eq() {
-        return Err(Error::new(SqlState::DIVISION_BY_ZERO, "division by zero"));
+        pg_bail!(DIVISION_BY_ZERO, "division by zero");
     }
 
     // The smaller the divisor is, the more places it needs, and the dividend with it.

@@ -6,7 +6,7 @@ use bigdecimal::{
     Signed, Zero,
     num_bigint::{BigInt, Sign},
 };
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_types::{Numeric, NumericSign, Value};
 
 use crate::interrupt;
@@ -37,7 +37,7 @@ pub(super) fn power_of_ten(exponent: i64) -> Result<BigInt> {
 }
 
 pub(super) fn overflow_error() -> Error {
-    Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value overflows numeric format")
+    pg_error!(NUMERIC_VALUE_OUT_OF_RANGE, "value overflows numeric format")
 }
 
 fn from_groups(groups: &[i16]) -> Result<BigInt> {

@@ -2,7 +2,7 @@
 //! differ only in how many of its arguments they leave out.
 
 use regexp::{Locale, Occurrence, Options, Pattern};
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_types::{Array, Value};
 
@@ -80,15 +80,15 @@ impl<'a> Arguments<'a> {
 }
 
 fn invalid_parameter(name: &str, number: i32) -> Error {
-    Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\": {number}"))
+    pg_error!(INVALID_PARAMETER_VALUE, "invalid value for parameter \"{name}\": {number}")
 }
 
 fn invalid_flag(letter: char) -> Error {
-    Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid regular expression option: \"{letter}\""))
+    pg_error!(INVALID_PARAMETER_VALUE, "invalid regular expression option: \"{letter}\"")
 }
 
 fn no_global_flag(function: &str) -> Error {
-    Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("{function}() does not support the \"global\" option"))
+    pg_error!(INVALID_PARAMETER_VALUE, "{function}() does not support the \"global\" option")
 }
 
 /// `substring(text FROM pattern)`.

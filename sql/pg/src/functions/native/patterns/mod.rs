@@ -7,7 +7,7 @@ mod functions;
 pub(crate) mod like_regex;
 
 use regexp::{Locale, Options, Pattern};
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_types::Value;
 
@@ -173,14 +173,13 @@ fn check(steps: usize, bytes: usize) -> std::result::Result<(), Box<dyn std::err
 fn sql_error(error: regexp::Error) -> Error {
     match error {
         regexp::Error::Invalid(reason) => {
-            Error::new(SqlState::INVALID_REGULAR_EXPRESSION, format!("invalid regular expression: {reason}"))
+            pg_error!(INVALID_REGULAR_EXPRESSION, "invalid regular expression: {reason}")
         }
         regexp::Error::TrailingEscape => {
-            Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, "LIKE pattern must not end with escape character")
+            pg_error!(INVALID_ESCAPE_SEQUENCE, "LIKE pattern must not end with escape character")
         }
         regexp::Error::ResultTooLarge => {
-            let message = "string buffer exceeds maximum allowed length (1073741823 bytes)";
-            Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+            pg_error!(PROGRAM_LIMIT_EXCEEDED, "string buffer exceeds maximum allowed length (1073741823 bytes)")
         }
         regexp::Error::Interrupted(cause) => match cause.downcast::<Error>() {
             Ok(error) => *error,

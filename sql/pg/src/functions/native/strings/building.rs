@@ -1,6 +1,6 @@
 //! Functions that build a text from values of any type, or pad one. Their results can be far larger than their arguments.
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::{Call, Session};
 use rupg_types::{BIT_MAX_LEN, Value, oid};
 
@@ -108,7 +108,7 @@ pub(super) fn quote_literal(call: &Call<'_>, arguments: &[Value]) -> Result<Valu
 }
 
 fn too_long_error() -> Error {
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "requested length too large")
+    pg_error!(PROGRAM_LIMIT_EXCEEDED, "requested length too large")
 }
 
 /// Appends `count` copies of `unit`.

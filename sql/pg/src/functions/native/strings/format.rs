@@ -32,7 +32,7 @@ fn invalid_error(message: impl Into<String>) -> Error {
 }
 
 fn out_of_range_error() -> Error {
-    Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "number is out of range")
+    pg_error!(NUMERIC_VALUE_OUT_OF_RANGE, "number is out of range")
 }
 
 /// The rest of a template, from inside of a specifier.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use memchr::memmem;
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::Value;
 
@@ -64,7 +64,7 @@ pub(super) fn split_part(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let parts = || split(text_at(arguments, 0), text_at(arguments, 1));
     let mut number = integer_at(arguments, 2);
     if number == 0 {
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "field position must not be zero"));
+        pg_bail!(INVALID_PARAMETER_VALUE, "field position must not be zero");
     }
 
     // Occurrences may overlap, so they are found from the left also when they count from the right.

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_types::Value;
 use unicode_normalization::UnicodeNormalization;
@@ -35,7 +35,7 @@ pub(super) fn normalize(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         _ if is_form("NFD") => Box::new(input.nfd()),
         _ if is_form("NFKC") => Box::new(input.nfkc()),
         _ if is_form("NFKD") => Box::new(input.nfkd()),
-        _ => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid normalization form: {form}"))),
+        _ => pg_bail!(INVALID_PARAMETER_VALUE, "invalid normalization form: {form}"),
     };
 
     let mut out = Vec::new();
@@ -53,8 +53,7 @@ pub(super) fn normalize(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn too_many_marks_error() -> Error {
-    let message = format!("cannot normalize more than {MAX_MARKS} combining characters in a row");
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+    pg_error!(PROGRAM_LIMIT_EXCEEDED, "cannot normalize more than {MAX_MARKS} combining characters in a row")
 }
 
 /// Implements IS NORMALIZED.

@@ -8,7 +8,7 @@ mod options;
 
 use std::collections::BTreeMap;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::{QueryItem, Value, json_escape, limit_position, oid};
 
@@ -139,7 +139,7 @@ fn next_candidate(required: &[Spans], from: i32) -> Result<Option<(i32, i32)>> {
 
 fn check_length(bytes: usize) -> Result<()> {
     if bytes > MAX_RESULT_BYTES {
-        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the headline is longer than 1 GB"));
+        pg_bail!(PROGRAM_LIMIT_EXCEEDED, "the headline is longer than 1 GB");
     }
     Ok(())
 }

@@ -239,7 +239,7 @@ impl<'a> Executor<'a> {
 
     /// Fails with 42704 if there is no such variable.
     fn variable(&self, name: &str) -> Result<Item<'a>> {
-        let missing = || Error::new(SqlState::UNDEFINED_OBJECT, format!("could not find jsonpath variable \"{name}\""));
+        let missing = || pg_error!(UNDEFINED_OBJECT, "could not find jsonpath variable \"{name}\"");
         let arguments = match &self.variables {
             Variables::Fields(fields) => {
                 let value = fields.container(Kind::Object).and_then(|object| object.field(name));

@@ -30,7 +30,7 @@ pub(super) struct Token<'a> {
 /// Returns the error (42601) for a `problem` at the text `near`.
 pub(super) fn syntax_error(problem: &str, near: &str) -> Error {
     let place = if near.is_empty() { "at end".to_owned() } else { format!("at or near \"{near}\"") };
-    Error::new(SqlState::SYNTAX_ERROR, format!("{problem} {place} of jsonpath input"))
+    pg_error!(SYNTAX_ERROR, "{problem} {place} of jsonpath input")
 }
 
 pub(super) fn input_error(state: SqlState, detail: impl Into<String>) -> Error {
@@ -246,8 +246,8 @@ impl<'a> Lexer<'a> {
 
 fn character(code: u32) -> Result<char> {
     if code == 0 {
-        return Err(Error::new(SqlState::UNTRANSLATABLE_CHARACTER, "unsupported Unicode escape sequence")
+        return Err(pg_error!(UNTRANSLATABLE_CHARACTER, "unsupported Unicode escape sequence")
             .with_detail(r"\u0000 cannot be converted to text."));
     }
-    char::from_u32(code).ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "invalid Unicode code point"))
+    char::from_u32(code).ok_or_else(|| pg_error!(SYNTAX_ERROR, "invalid Unicode code point"))
 }

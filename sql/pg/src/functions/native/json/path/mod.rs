@@ -21,7 +21,7 @@ mod predicates;
 
 use std::cell::OnceCell;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::{Call, PathVar, Session, SqlJsonItem};
 use rupg_types::{JsonPath, PathItem, PathOp, Value};
 
@@ -153,7 +153,7 @@ pub(super) fn matches<const USES_TIME_ZONE: bool>(
             Some(Scalar::Bool(truth)) => Ok(Value::Bool(truth)),
             Some(Scalar::Null) => Ok(Value::Null),
             _ if call.is_silent => Ok(Value::Null),
-            _ => Err(Error::new(SqlState::SINGLETON_SQL_JSON_ITEM_REQUIRED, "single boolean result is expected")),
+            _ => Err(pg_error!(SINGLETON_SQL_JSON_ITEM_REQUIRED, "single boolean result is expected")),
         }
     })
 }

@@ -42,8 +42,7 @@ pub(crate) fn parse(text: &str) -> Result<JsonPath> {
     let mut lexer = Lexer { rest: text };
     let token = lexer.next_token()?;
     if token.kind == TokenKind::End {
-        let message = format!("invalid input syntax for type jsonpath: \"{text}\"");
-        return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
+        pg_bail!(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type jsonpath: \"{text}\"");
     }
 
     let mut parser = Parser {
@@ -121,7 +120,7 @@ struct Parser<'a> {
 }
 
 fn too_long_error() -> Error {
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "jsonpath is too long").with_detail(format!(
+    pg_error!(PROGRAM_LIMIT_EXCEEDED, "jsonpath is too long").with_detail(format!(
         "A path may have {MAX_TOKENS} tokens and {MAX_PARENTHESES} parentheses, and its numbers may stand for \
          {MAX_ADDED_DIGITS} zeros."
     ))
