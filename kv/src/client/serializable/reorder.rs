@@ -18,8 +18,7 @@
 //!    overwritten precedes it.
 //! 2. **A transaction that sees or overwrites T's writes** has a snapshot or position at or above T's commit timestamp.
 //! 3. **A transaction that misses T's writes** must precede T. Before T commits, it sends every node a *notice* with
-//!    its writes. The node's [`ConflictTracker`](crate::concurrency::conflicts::ConflictTracker) refuses the notice if
-//!   they were
+//!    its writes. The node's `ConflictTracker` refuses the notice if they were
 //!    read by a transaction whose position is unknown, or at or above the first change. Otherwise it stores the notice.
 //!    A later read of those keys from a snapshot between the first change and the commit fails. An older snapshot may
 //!    read them, but its transaction can no longer write: it is validated above T's commit timestamp, and is not

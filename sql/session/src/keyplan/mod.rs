@@ -29,7 +29,7 @@ pub mod run;
 mod speculation;
 pub mod stored;
 
-use catalog::{Sequence, oids, role::acl};
+use catalog::{Sequence, oids};
 use planner::advice::{PlanMethod, Steering};
 use scalar::Scalar;
 use syntax::row_lock::RowLockClause;
