@@ -3,7 +3,7 @@
 use arrow::datatypes::Schema;
 use arrow_flight::sql::{CommandStatementIngest, TableExistsOption, TableNotExistOption};
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     types::{Datum, text::MAX_NAME_BYTES},
 };
 use interchange::decode::{Target, column_definition, copy_lines};
@@ -28,10 +28,7 @@ impl FlightSession {
             return Err(SqlError::unsupported("an ingest into another database"));
         }
         if let Some(option) = command.options.keys().next() {
-            return Err(SqlError::new(
-                SqlState::INVALID_PARAMETER_VALUE,
-                format!("option \"{option}\" not recognized"),
-            ));
+            sql_bail!(INVALID_PARAMETER_VALUE, "option \"{option}\" not recognized");
         }
 
         let schema = match (command.schema.as_deref().filter(|schema| !schema.is_empty()), command.temporary) {
@@ -47,7 +44,7 @@ impl FlightSession {
         let batches = self.run("SELECT pg_catalog.current_schema()", &[], true).await?;
         match batches.first().map(|rows| rows.datum(0, 0)).transpose()? {
             Some(Datum::Text(name)) => Ok(name.as_str().to_owned()),
-            _ => Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to ingest into")),
+            _ => Err(sql_error!(INVALID_SCHEMA_NAME, "no schema has been selected to ingest into")),
         }
     }
 
@@ -108,10 +105,7 @@ impl FlightSession {
         match (!matches.is_empty(), options.if_exists(), options.if_not_exist()) {
             (true, TableExistsOption::Append, _) => return Ok(false),
             (true, TableExistsOption::Replace, _) => drop(self.run(&format!("DROP TABLE {table}"), &[], false).await?),
-            (true, ..) => {
-                let message = format!("relation \"{}\" already exists", command.table);
-                return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
-            }
+            (true, ..) => sql_bail!(DUPLICATE_TABLE, "relation \"{}\" already exists", command.table),
             (false, _, TableNotExistOption::Create) => {}
             (false, ..) => return Err(SqlError::undefined_table(&command.table)),
         }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_error};
 use gateway::{
     audit_log::log_refused_login,
     config::Startup,
@@ -128,7 +128,7 @@ impl Client {
     fn claim_slot(&self) -> SqlResult<()> {
         if self.slot.get().is_none() {
             let slot = Arc::clone(&self.port.connection_slots).try_acquire_owned().map_err(|_| {
-                SqlError::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
+                sql_error!(TOO_MANY_CONNECTIONS, "sorry, too many clients already")
                     .with_detail("The limit of open files allows no more Flight SQL connections.")
             })?;
             self.slot.get_or_init(|| slot);

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use catalog::error::{Severity, SqlError, SqlResult, SqlState, outside};
+use catalog::error::{Severity, SqlError, SqlResult, outside, sql_error};
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 use gateway::cancel::CancelToken;
 use interchange::Encoder;
@@ -351,10 +351,8 @@ impl FlightSession {
             Some(Step::Rows(rows)) => Ok(Ok(rows)),
             Some(Step::Done(tag)) => Ok(Err(tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0))),
             Some(Step::Empty) | None => Ok(Err(0)),
-            Some(_) => {
-                Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "Flight SQL has no STDIN or STDOUT for COPY")
-                    .with_hint("Use a query, or bulk ingest."))
-            }
+            Some(_) => Err(sql_error!(FEATURE_NOT_SUPPORTED, "Flight SQL has no STDIN or STDOUT for COPY")
+                .with_hint("Use a query, or bulk ingest.")),
         }
     }
 

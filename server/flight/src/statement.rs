@@ -9,7 +9,7 @@ use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use arrow_flight::{FlightData, decode::FlightRecordBatchStream, error::FlightError};
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     types::PgType,
 };
 use futures::{FutureExt, StreamExt, TryStreamExt};
@@ -136,7 +136,7 @@ impl FlightSession {
             && !id.is_empty()
             && self.transaction.as_ref().is_none_or(|current_id| current_id.as_bytes() != id)
         {
-            return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, "the transaction has ended or is unknown"));
+            sql_bail!(NO_ACTIVE_SQL_TRANSACTION, "the transaction has ended or is unknown");
         }
         Ok(())
     }
@@ -304,10 +304,7 @@ impl FlightSession {
             TransactionStatus::Idle => {}
             TransactionStatus::Failed => drop(self.run("ROLLBACK", &[], true).await?),
             TransactionStatus::InTransaction => {
-                return Err(SqlError::new(
-                    SqlState::ACTIVE_SQL_TRANSACTION,
-                    "there is already a transaction in progress",
-                ));
+                sql_bail!(ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress");
             }
         }
 

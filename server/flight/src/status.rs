@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use catalog::error::{SqlError, SqlState};
+use catalog::error::{SqlError, sql_error};
 use tonic::{Code, Status};
 
 /// The maximum number of characters of each part of a message. It travels in a header, and clients limit their size.
@@ -38,7 +38,7 @@ pub(super) fn of(error: SqlError) -> Status {
 
 /// Returns the error (08P01) for a message that breaks the protocol.
 pub(super) fn violation(reason: impl Display) -> SqlError {
-    SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("invalid Flight SQL message: {reason}"))
+    sql_error!(PROTOCOL_VIOLATION, "invalid Flight SQL message: {reason}")
 }
 
 /// Returns the error (XX000) for a failure of the Arrow library on the server's own data.
@@ -48,6 +48,8 @@ pub(super) fn internal(error: impl Display) -> SqlError {
 
 #[cfg(test)]
 mod tests {
+    use catalog::error::SqlState;
+
     use super::*;
 
     #[test]

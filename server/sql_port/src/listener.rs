@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use catalog::error::{SqlError, SqlState};
+use catalog::error::{SqlError, SqlState, sql_error};
 use futures::FutureExt;
 use gateway::{
     Gateway,
@@ -446,14 +446,14 @@ pub(crate) fn report_panic<S: AsyncRead + AsyncWrite + Unpin>(wire: &mut Message
 }
 
 fn startup_timeout_error() -> SqlError {
-    SqlError::new(SqlState::PROTOCOL_VIOLATION, "canceling connection due to startup timeout")
+    sql_error!(PROTOCOL_VIOLATION, "canceling connection due to startup timeout")
 }
 fn too_many_logins() -> SqlError {
-    SqlError::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
+    sql_error!(TOO_MANY_CONNECTIONS, "sorry, too many clients already")
         .with_detail("Too many connections wait for their login.")
 }
 fn too_many_connections(limit: usize) -> SqlError {
-    SqlError::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
+    sql_error!(TOO_MANY_CONNECTIONS, "sorry, too many clients already")
         .with_detail(format!("This node accepts {limit} sessions."))
         .with_hint("Close some, connect to another node, or raise --max-connections and the limit of open files.")
 }

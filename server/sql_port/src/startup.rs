@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::error::{SqlError, SqlState};
+use catalog::error::{SqlError, SqlState, sql_error};
 use pgwire::messages::{
     PgWireFrontendMessage, SslNegotiationMetaMessage,
     response::SslResponse,
@@ -100,7 +100,7 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
         }
     }
 
-    let error = SqlError::new(SqlState::PROTOCOL_VIOLATION, "too many encryption requests before the startup packet");
+    let error = sql_error!(PROTOCOL_VIOLATION, "too many encryption requests before the startup packet");
     Err(StartupFailure::Refused(error.fatal()))
 }
 
@@ -118,10 +118,7 @@ fn negotiate_version<S: AsyncRead + AsyncWrite + Unpin>(hello: &Startup, wire: &
 /// Returns the user name from the startup message.
 pub fn user(hello: &Startup) -> Result<&str, SqlError> {
     hello.parameters.get("user").map(String::as_str).filter(|user| !user.is_empty()).ok_or_else(|| {
-        SqlError::new(
-            SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
-            "no PostgreSQL user name specified in startup packet",
-        )
+        sql_error!(INVALID_AUTHORIZATION_SPECIFICATION, "no PostgreSQL user name specified in startup packet")
     })
 }
 
@@ -132,16 +129,16 @@ pub fn database(hello: &Startup) -> Result<&str, SqlError> {
 
 /// The error (SQLSTATE 57P03) for a client that connects before the node has joined its cluster.
 pub fn starting_up() -> SqlError {
-    SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database system is starting up")
+    sql_error!(CANNOT_CONNECT_NOW, "the database system is starting up")
         .with_hint("This node has not found its cluster yet; ask /readyz or flaredb ctl cluster status.")
 }
 fn tls_required_error() -> SqlError {
-    SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "connections without TLS are not accepted")
+    sql_error!(INVALID_AUTHORIZATION_SPECIFICATION, "connections without TLS are not accepted")
         .with_hint("Connect with sslmode=require, or better verify-full.")
 }
 /// The error for plaintext that follows an SSLRequest, which a man in the middle could have injected.
 fn unencrypted_data_error() -> SqlError {
-    SqlError::new(SqlState::PROTOCOL_VIOLATION, "received unencrypted data after SSL request")
+    sql_error!(PROTOCOL_VIOLATION, "received unencrypted data after SSL request")
         .with_detail("This could be either a client-software bug or evidence of an attempted man-in-the-middle attack.")
 }
 

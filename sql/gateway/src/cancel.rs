@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_error};
 use futures::{
     channel::oneshot,
     future::{Either, select},
@@ -132,7 +132,7 @@ impl Drop for WaitEventGuard<'_> {
 
 /// Returns the error 57014 of `statement_timeout`.
 pub fn statement_timeout_error() -> SqlError {
-    SqlError::new(SqlState::QUERY_CANCELED, "canceling statement due to statement timeout")
+    sql_error!(QUERY_CANCELED, "canceling statement due to statement timeout")
 }
 
 /// Returns the fatal error 25P04 of `transaction_timeout`.
@@ -212,7 +212,7 @@ impl CancelToken {
     }
     /// Terminates the session with 08006, because its client is gone.
     pub fn lose_client(&self) {
-        self.terminate(SqlError::new(SqlState::CONNECTION_FAILURE, "connection to client lost").fatal());
+        self.terminate(sql_error!(CONNECTION_FAILURE, "connection to client lost").fatal());
     }
     /// Clears an earlier cancel request at the start of a new statement. A termination stays in effect.
     pub fn reset(&self) {

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use catalog::{
     CatalogSnapshot,
     changes::CatalogChanges,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, SqlState, sql_error},
     journal::Version,
     store,
     table_locks::SessionId,
@@ -68,10 +68,14 @@ impl Gateway {
         }
         let version = self.config.pd.cluster_version().await?;
         let Some(feature) = features.iter().find(|feature| !version.allows(**feature)) else { return Ok(()) };
-        let message = format!("{} needs cluster version {}", feature.name(), feature.since());
-        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_detail(format!("The cluster is at version {}.", version.active))
-            .with_hint("Upgrade all nodes, then run `flaredb ctl cluster finalize-upgrade`."))
+        Err(sql_error!(
+            OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "{} needs cluster version {}",
+            feature.name(),
+            feature.since()
+        )
+        .with_detail(format!("The cluster is at version {}.", version.active))
+        .with_hint("Upgrade all nodes, then run `flaredb ctl cluster finalize-upgrade`."))
     }
 
     /// Asks PD to publish a committed catalog version, and waits until every live gateway uses it, including this one.

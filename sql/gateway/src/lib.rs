@@ -61,7 +61,7 @@ use std::{
 
 use catalog::{
     CatalogSnapshot, Database, LeasedCatalog,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     planted::PlantedSlot,
     role::MONITOR,
     store::{self, ids::OidAllocator, storage_ids::StorageIdAllocator},
@@ -411,5 +411,5 @@ impl Gateway {
 }
 
 fn starting_up_error() -> SqlError {
-    SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database system is starting up").fatal()
+    sql_error!(CANNOT_CONNECT_NOW, "the database system is starting up").fatal()
 }

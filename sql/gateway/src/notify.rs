@@ -19,7 +19,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_error};
 use futures::{FutureExt, future::select};
 use kv::{CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, ScanOptions, Supervise, Txn};
 use memory::KeptMemory;
@@ -49,7 +49,7 @@ pub fn check_room_for_channels(count: usize) -> SqlResult<()> {
 }
 
 fn corrupt_record_error() -> SqlError {
-    SqlError::new(SqlState::DATA_CORRUPTED, "a notification's record is damaged")
+    sql_error!(DATA_CORRUPTED, "a notification's record is damaged")
 }
 
 fn decode_counter(value: Option<Bytes>) -> SqlResult<u64> {
@@ -296,7 +296,7 @@ impl Channels {
 }
 
 fn lost_notifications_error() -> SqlError {
-    SqlError::new(SqlState::OUT_OF_MEMORY, "terminating connection because notifications were lost")
+    sql_error!(OUT_OF_MEMORY, "terminating connection because notifications were lost")
         .with_detail(format!("This node did not follow for {} seconds.", KEPT.as_secs()))
         .with_hint("Connect again, LISTEN again, and look at what the notifications would have been about.")
         .fatal()

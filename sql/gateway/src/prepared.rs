@@ -31,7 +31,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use catalog::{
     FenceOutcome, SchemaFence,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     store::{
         self, foreign_prepared,
         prepared::{self, PreparedRecord, SERIALIZABLE_LOCK, StoredLocks},
@@ -75,7 +75,7 @@ async fn find_lost(txn: &Txn, gid: &str) -> SqlResult<Option<PreparedRecord>> {
 }
 
 fn lost_error(gid: &str) -> SqlError {
-    SqlError::new(SqlState::TRANSACTION_ROLLBACK, format!("prepared transaction with identifier \"{gid}\" is lost"))
+    sql_error!(TRANSACTION_ROLLBACK, "prepared transaction with identifier \"{gid}\" is lost")
         .with_detail("This cluster was restored or promoted from the one that had prepared it, and lacks its writes.")
         .with_hint("End it with ROLLBACK PREPARED. If the other systems have committed, do its work here again.")
 }
@@ -201,7 +201,7 @@ impl PreparedTransactions<'_> {
                 committed => return Ok(committed.map(drop)?),
             }
         }
-        Err(SqlError::new(SqlState::OUT_OF_MEMORY, "maximum number of prepared transactions reached")
+        Err(sql_error!(OUT_OF_MEMORY, "maximum number of prepared transactions reached")
             .with_hint(format!("Raise max_prepared_transactions, which is {limit}, with ALTER SYSTEM.")))
     }
 

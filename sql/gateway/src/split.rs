@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlResult, sql_error};
 use proto::wire::OperatorState;
 
 use crate::config::GatewayConfig;
@@ -46,8 +46,7 @@ pub async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> 
         }
     }
 
-    let message = format!("the regions could not be split: {failure}");
-    Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+    Err(sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "the regions could not be split: {failure}")
         .with_detail("Some of the borders may be there; the statement can be repeated."))
 }
 

@@ -1,7 +1,7 @@
 //! The options of `pgoutput` (PostgreSQL manual, 55.5.1). Pure logic, without I/O.
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState, sql_bail},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     oids,
 };
 
@@ -19,10 +19,6 @@ pub struct OutputOptions {
     pub binary: bool,
     /// Whether the messages of `pg_logical_emit_message` are sent.
     pub messages: bool,
-}
-
-fn invalid_option_error(message: impl Into<String>) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
 impl OutputOptions {
@@ -51,7 +47,7 @@ impl OutputOptions {
                 "origin" => match value.unwrap_or_default().to_ascii_lowercase().as_str() {
                     "any" => {}
                     "none" => return Err(SqlError::unsupported("decoding with the option origin = none")),
-                    other => return Err(invalid_option_error(format!("unrecognized origin value: \"{other}\""))),
+                    other => sql_bail!(INVALID_PARAMETER_VALUE, "unrecognized origin value: \"{other}\""),
                 },
                 "two_phase" => two_phase = parse_bool(name, value)?,
                 _ => return Err(SqlError::internal(format!("unrecognized pgoutput option: {name}"))),
@@ -60,7 +56,7 @@ impl OutputOptions {
 
         let is_missing = |name: &&str| options.iter().all(|(option, _)| option != name);
         if let Some(name) = ["proto_version", "publication_names"].into_iter().find(is_missing) {
-            return Err(invalid_option_error(format!("option \"{name}\" missing")));
+            sql_bail!(INVALID_PARAMETER_VALUE, "option \"{name}\" missing");
         }
         if !(1..=MAX_PROTOCOL_VERSION).contains(&version) {
             let bound =
@@ -69,7 +65,7 @@ impl OutputOptions {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         if parsed.publications.is_empty() {
-            return Err(invalid_option_error("option \"publication_names\" missing"));
+            sql_bail!(INVALID_PARAMETER_VALUE, "option \"publication_names\" missing");
         }
 
         let features =
@@ -78,7 +74,7 @@ impl OutputOptions {
         {
             let message =
                 format!("requested proto_version={version} does not support {feature}, need {needed} or higher");
-            return Err(invalid_option_error(message));
+            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
         if two_phase {
             return Err(SqlError::unsupported("decoding of two-phase commits"));
@@ -88,8 +84,9 @@ impl OutputOptions {
 }
 
 fn protocol_version(text: &str) -> SqlResult<u32> {
-    let number: u64 = text.trim_start().parse().map_err(|_| invalid_option_error("invalid proto_version"))?;
-    number.try_into().map_err(|_| invalid_option_error(format!("proto_version \"{text}\" out of range")))
+    let number: u64 =
+        text.trim_start().parse().map_err(|_| sql_error!(INVALID_PARAMETER_VALUE, "invalid proto_version"))?;
+    number.try_into().map_err(|_| sql_error!(INVALID_PARAMETER_VALUE, "proto_version \"{text}\" out of range"))
 }
 
 fn parse_publication_names(list: &str) -> SqlResult<Vec<String>> {

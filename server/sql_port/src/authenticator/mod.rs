@@ -18,7 +18,7 @@ mod verdict;
 
 use std::{net::IpAddr, sync::Arc};
 
-use catalog::error::{SqlError, SqlState};
+use catalog::error::{SqlError, SqlState, sql_error};
 use futures::FutureExt;
 use gateway::login::{ExternalCredential, LoginRequest, RequiredCredential, provider::Provider, throttle::Throttle};
 use kv::{Clock, MonotonicClock};
@@ -59,7 +59,7 @@ fn not_authorized(message: String) -> SqlError {
 
 /// Returns the error 28P01 for a wrong password.
 pub(crate) fn wrong_password(user: &str) -> SqlError {
-    SqlError::new(SqlState::INVALID_PASSWORD, format!("password authentication failed for user \"{user}\""))
+    sql_error!(INVALID_PASSWORD, "password authentication failed for user \"{user}\"")
 }
 
 /// Returns the error 28000 for a login that `provider` has not confirmed.

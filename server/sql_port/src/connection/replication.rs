@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::atomic::Ordering};
 
-use catalog::error::{SqlError, SqlState};
+use catalog::error::{SqlError, SqlState, sql_error};
 use pgwire::messages::{
     PgWireFrontendMessage,
     copy::{CopyBothResponse, CopyDone},
@@ -24,7 +24,7 @@ pub(super) fn check_message(kind: u8) -> Result<(), SqlError> {
         b'F' => "fastpath function calls",
         _ => return Ok(()),
     };
-    Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("{feature} not supported in a replication connection")))
+    Err(sql_error!(PROTOCOL_VIOLATION, "{feature} not supported in a replication connection"))
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {

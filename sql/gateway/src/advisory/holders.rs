@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use catalog::{
     SessionRef,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
 };
 
 use super::Name;
@@ -41,7 +41,7 @@ impl Holder {
 /// Adds a session to the holders of a lock. Fails with 53200 if the lock has too many.
 pub fn add_holder(holders: &mut Vec<Holder>, holder: Holder) -> SqlResult<()> {
     if holders.len() >= MAX_HOLDERS {
-        return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
+        return Err(sql_error!(OUT_OF_MEMORY, "out of shared memory")
             .with_hint(format!("An advisory lock is shared by at most {MAX_HOLDERS} sessions.")));
     }
     holders.push(holder);
@@ -185,6 +185,8 @@ impl HeldLocks {
 
 #[cfg(test)]
 mod tests {
+    use catalog::error::SqlState;
+
     use super::*;
 
     const A: Name = Name::One(1);

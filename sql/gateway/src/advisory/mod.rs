@@ -30,7 +30,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use bytes::Bytes;
 use catalog::{
     LeasedCatalog, SessionRef,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     planted::{Planted, PlantedSlot},
 };
 use futures::{
@@ -200,7 +200,7 @@ impl SessionAdvisoryLocks {
                 return Ok(true);
             }
             if state.held_locks.len() >= MAX_LOCKS {
-                return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
+                return Err(sql_error!(OUT_OF_MEMORY, "out of shared memory")
                     .with_hint(format!("A session has at most {MAX_LOCKS} advisory locks; unlock some first.")));
             }
             let bytes = (state.held_locks.len() + 1) * LOCK_BYTES;
@@ -465,7 +465,7 @@ impl fmt::Debug for SessionAdvisoryLocks {
 
 async fn read_holders(txn: &Txn, key: &[u8]) -> SqlResult<Vec<Holder>> {
     let Some(record) = txn.get(key).await? else { return Ok(Vec::new()) };
-    decode(record).ok_or_else(|| SqlError::new(SqlState::DATA_CORRUPTED, "the record of an advisory lock is damaged"))
+    decode(record).ok_or_else(|| sql_error!(DATA_CORRUPTED, "the record of an advisory lock is damaged"))
 }
 
 /// Writes and commits the stored lists of advisory lock holders. Returns `false` on a write conflict or an unknown

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, FenceOutcome, SchemaFence,
     descriptor::TEMPORARY,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     sequence::Sequence,
     shared_map::SharedMap,
     store::sequence::{self as store, Draw},
@@ -255,8 +255,7 @@ impl Sequences {
     /// Fails with 0A000 for a temporary sequence of another session. `action` is the message's verb, as in "alter".
     pub fn check_not_other_temporary(&self, sequence: &Sequence, action: &str) -> SqlResult<()> {
         if self.is_other_temporary(sequence) {
-            let message = format!("cannot {action} temporary tables of other sessions");
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "cannot {action} temporary tables of other sessions");
         }
         Ok(())
     }

@@ -55,7 +55,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, LeasedCatalog, RelationId, SchemaFence,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     store::prepared::{PREPARED_PID, PreparedRecord},
     table_locks::{self, Mode, Modes, SessionId, record::Holder},
 };
@@ -210,7 +210,7 @@ impl State {
     /// Fails with 53200 if the transaction may take no further lock.
     fn check_room_for_lock(&self) -> SqlResult<()> {
         if self.held_locks.len() >= MAX_LOCKS {
-            return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
+            return Err(sql_error!(OUT_OF_MEMORY, "out of shared memory")
                 .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
         }
         Ok(())
@@ -230,7 +230,7 @@ impl fmt::Debug for TableLocks {
 
 /// Returns error 55P03 for a table lock that is not available.
 pub fn not_available(table: &str) -> SqlError {
-    SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on relation \"{table}\""))
+    sql_error!(LOCK_NOT_AVAILABLE, "could not obtain lock on relation \"{table}\"")
 }
 
 /// Commits the stored list of a table's lock holders. Returns `false` on a write conflict or an unknown outcome; the
@@ -246,6 +246,8 @@ async fn commit_holders(txn: Txn, table: RelationId, holders: &[Holder]) -> SqlR
 
 #[cfg(test)]
 mod tests {
+    use catalog::error::SqlState;
+
     use super::*;
 
     #[test]

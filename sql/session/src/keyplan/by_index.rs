@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     types::{Datum, FormatSettings},
 };
 use kv::{PackedRows, SpanOptions, Txn};
@@ -224,7 +224,7 @@ impl IndexRead {
                 // If this transaction has written anything, it may have deleted the row after its index entry was read.
                 // That is not corruption.
                 None if self.txn.write_count() > 0 => {}
-                None => return Err(SqlError::new(SqlState::DATA_CORRUPTED, "an index has an entry without a row")),
+                None => sql_bail!(DATA_CORRUPTED, "an index has an entry without a row"),
             }
         }
 

@@ -3,7 +3,7 @@
 use catalog::{
     CatalogSnapshot, Sequence, Table,
     descriptor::IndexColumn,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     types::{Datum, PgType},
 };
 use scalar::{CompileError, Compiler, Scalar, StatementInputs, assignment};
@@ -368,10 +368,7 @@ pub fn insert_columns(table: &Table, columns: &[ObjectName]) -> SqlResult<Vec<us
         let at = at.ok_or_else(|| SqlError::undefined_column(&name, &table.name))?;
 
         if positions.contains(&at) {
-            return Err(SqlError::new(
-                SqlState::DUPLICATE_COLUMN,
-                format!("column \"{name}\" specified more than once"),
-            ));
+            sql_bail!(DUPLICATE_COLUMN, "column \"{name}\" specified more than once");
         }
         positions.push(at);
     }

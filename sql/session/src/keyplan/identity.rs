@@ -2,7 +2,7 @@
 
 use catalog::{
     Identity, TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
 };
 use sqlparser::ast::{Expr, Query, SetExpr};
 
@@ -25,8 +25,7 @@ pub fn check_source(query: &Query, table: &TableDescriptor, targets: &[usize]) -
     let Some((_, at)) = offending else { return Ok(()) };
 
     let name = &table.columns[*at].name;
-    let message = format!("cannot insert a non-DEFAULT value into column \"{name}\"");
-    Err(SqlError::new(SqlState::GENERATED_ALWAYS, message)
+    Err(sql_error!(GENERATED_ALWAYS, "cannot insert a non-DEFAULT value into column \"{name}\"")
         .with_detail(format!("Column \"{name}\" is an identity column defined as GENERATED ALWAYS."))
         .with_hint("Use OVERRIDING SYSTEM VALUE to override."))
 }
@@ -38,7 +37,6 @@ pub fn check_assigned(table: &TableDescriptor, at: usize, value: &Expr) -> SqlRe
         return Ok(());
     }
 
-    let message = format!("column \"{}\" can only be updated to DEFAULT", column.name);
-    Err(SqlError::new(SqlState::GENERATED_ALWAYS, message)
+    Err(sql_error!(GENERATED_ALWAYS, "column \"{}\" can only be updated to DEFAULT", column.name)
         .with_detail(format!("Column \"{}\" is an identity column defined as GENERATED ALWAYS.", column.name)))
 }

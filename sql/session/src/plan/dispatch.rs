@@ -11,7 +11,7 @@ use std::{
 use catalog::{
     CatalogSnapshot,
     access::SequenceUse,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     role::acl,
     table_locks::Mode,
     types::{PgType, values},
@@ -265,8 +265,7 @@ fn check_no_matview_write(plan: &StatementPlan, catalog: &CatalogSnapshot) -> Sq
         match table.family.materialized {
             Some(_) if mode >= Mode::RowExclusive => table.check_changeable()?,
             Some(_) if mode == Mode::RowShare => {
-                let message = format!("cannot lock rows in materialized view \"{}\"", table.name);
-                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+                sql_bail!(WRONG_OBJECT_TYPE, "cannot lock rows in materialized view \"{}\"", table.name);
             }
             _ => {}
         }

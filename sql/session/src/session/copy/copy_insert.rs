@@ -6,7 +6,7 @@ use std::sync::Arc;
 use analyzer::{Analyzer, CopyFrom};
 use catalog::{
     Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     types::{Datum, FormatSettings, values},
 };
 use copy_format::{CopyStatement, columns_of};
@@ -86,7 +86,7 @@ impl CopyInsert {
             flags.zip(self.has_default_by_column.iter().flatten()).zip(&self.column_positions)
         {
             if is_marked && !has_default {
-                return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, "unexpected default marker in COPY data")
+                return Err(sql_error!(BAD_COPY_FILE_FORMAT, "unexpected default marker in COPY data")
                     .with_detail(format!("Column \"{}\" has no default value.", self.table.columns[*at].name)));
             }
             stored_row.push(Value::Bool(is_marked));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Object, Table, TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     types::{ColumnType, PgType},
 };
 use copy_format::CopyStatement;
@@ -38,7 +38,7 @@ pub(crate) fn copy_from_target_error(
     if snapshot.by_id(table.id).is_none() {
         let triggers = snapshot.shared().triggers(table.id);
         if !triggers.iter().any(|trigger| trigger.has(Trigger::INSTEAD | Trigger::INSERT)) {
-            let error = SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot copy to view \"{}\"", table.name));
+            let error = sql_error!(WRONG_OBJECT_TYPE, "cannot copy to view \"{}\"", table.name);
             return Ok(Some(error.with_hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger.")));
         }
     }

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, FenceOutcome, Sequence, Table,
     access::SequenceUse,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::quoted,
     role::acl,
     table_locks::Mode,
@@ -389,7 +389,7 @@ impl Session {
         check_no_parameters(&text).map_err(locate)?;
         let command = parse_one(&text).map_err(locate)?;
         if matches!(command, Command::Utility(_)) {
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported"));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported");
         }
         let prepared = self.preparer().analyze_and_plan_command(text, command, Vec::new()).map_err(locate)?;
 
@@ -401,8 +401,7 @@ impl Session {
             return Err(error.clone());
         }
         if query.plan.fields.is_none() {
-            let message = "COPY query must have a RETURNING clause";
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "COPY query must have a RETURNING clause");
         }
 
         match copy.layout.kind {
@@ -576,7 +575,7 @@ impl Session {
 
     /// Handles CopyFail from the client: ends the COPY with 57014.
     pub async fn copy_fail(&mut self, message: &str) -> SqlResult<()> {
-        self.abort_copy(SqlError::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}")))
+        self.abort_copy(sql_error!(QUERY_CANCELED, "COPY from stdin failed: {message}"))
     }
 
     /// Ends the running COPY FROM, and always fails: with `error`, or with 08P01 if there is no such COPY.
@@ -671,7 +670,7 @@ async fn insert_via_write_buffer(
 }
 
 fn no_copy_in_progress_error() -> SqlError {
-    SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY FROM STDIN is under way")
+    sql_error!(PROTOCOL_VIOLATION, "no COPY FROM STDIN is under way")
 }
 
 /// Returns the table that COPY names. Fails with 42P01 if it is unknown, and 42809 for an unsuitable kind of relation.
@@ -681,8 +680,7 @@ fn resolve_copy_table<'a>(
     from: bool,
 ) -> SqlResult<&'a Table> {
     let direction = if from { "to" } else { "from" };
-    let refusal =
-        |kind: &str| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot copy {direction} {kind} \"{name}\""));
+    let refusal = |kind: &str| sql_error!(WRONG_OBJECT_TYPE, "cannot copy {direction} {kind} \"{name}\"");
     // Under row security, COPY TO is a query on the table alone, which finds no rows in a partitioned one.
     let is_query = |table: &Table| snapshot.has_row_security(table, snapshot.user());
 
@@ -694,8 +692,7 @@ fn resolve_copy_table<'a>(
         Ok(_) if from => return Err(refusal("materialized view")),
         Ok(table) if table.family.materialized == Some(true) => return Ok(table),
         Ok(_) => {
-            let message = format!("cannot copy from unpopulated materialized view \"{name}\"");
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            return Err(sql_error!(FEATURE_NOT_SUPPORTED, "cannot copy from unpopulated materialized view \"{name}\"")
                 .with_hint("Use the REFRESH MATERIALIZED VIEW command."));
         }
         Err(error) => error,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     types::values,
 };
 use kv::{LockedRow, OnLocked, OwnChange, RowLockMode, RowStatus, Txn};
@@ -217,7 +217,7 @@ impl SessionHost<'_> {
     /// unknown cursor, and with 24000 if it is on no row of that table.
     pub(crate) fn current_of_row_key(&self, arguments: &[Value]) -> SqlResult<Value> {
         let [Value::Text(name), Value::Oid(target), Value::Bool(only)] = arguments else {
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, "the cursor variable of WHERE CURRENT OF is null"));
+            sql_bail!(UNDEFINED_OBJECT, "the cursor variable of WHERE CURRENT OF is null");
         };
         let name = name.as_str();
         let catalog = self.catalog_seen_by_functions();

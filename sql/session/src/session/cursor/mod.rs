@@ -11,7 +11,7 @@ pub(super) mod scroll;
 use std::{cell::Cell, sync::Arc};
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     types::{Datum, Format, PgType},
 };
 use executor::forward_only;
@@ -42,8 +42,7 @@ impl Session {
     ) -> SqlResult<RunningStatement> {
         let cursor = &declare.cursor;
         if single && !cursor.hold {
-            let message = "DECLARE CURSOR can only be used in transaction blocks";
-            return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            sql_bail!(NO_ACTIVE_SQL_TRANSACTION, "DECLARE CURSOR can only be used in transaction blocks");
         }
         if cursor.hold {
             self.state.settings.check_not_security_restricted("create a cursor WITH HOLD")?;

@@ -2,7 +2,7 @@
 
 use analyzer::ddl::{RoleStatement, StashChange};
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
     types::Datum,
 };
 
@@ -13,8 +13,7 @@ impl Session {
     /// Runs `pg_create_advice_stash`, `pg_drop_advice_stash` or `pg_set_stashed_advice`. Fails with 22004 if the name of
     /// the stash or the query id is NULL.
     pub(super) async fn change_advice_stash(&mut self, function: &str, arguments: &[Datum]) -> SqlResult<()> {
-        let null_error =
-            |what: &str| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{what} must not be null"));
+        let null_error = |what: &str| sql_error!(NULL_VALUE_NOT_ALLOWED, "{what} must not be null");
         let name = text_argument(arguments, 0).ok_or_else(|| null_error("the name of the stash"))?.to_owned();
 
         let change = match function {

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use catalog::{
     CatalogSnapshot, LeasedCatalog,
     access::denied,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     name::PG_CATALOG,
     oids,
     types::Datum,
@@ -77,7 +77,7 @@ fn shared_stats_view_oid(target: &str) -> SqlResult<u32> {
         matches!(target, "archiver" | "bgwriter" | "checkpointer" | "io" | "recovery_prefetch" | "slru" | "wal")
     });
     view.map(|view| view.oid).ok_or_else(|| {
-        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized reset target: \"{target}\""))
+        sql_error!(INVALID_PARAMETER_VALUE, "unrecognized reset target: \"{target}\"")
             .with_hint("Target must be \"archiver\", \"bgwriter\", \"checkpointer\", \"io\", \"recovery_prefetch\", \"slru\", or \"wal\".")
     })
 }
@@ -336,10 +336,7 @@ impl StatisticsFunctions<'_> {
             "replslot" => false,
             "subscription" => self.catalog.subscriptions().any(|(subscription, _)| subscription.id == object),
             server_kind if SERVER_WIDE_STATS_KINDS.contains(&server_kind) => true,
-            _ => {
-                let message = format!("invalid statistics kind: \"{}\"", kind.as_str());
-                return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
-            }
+            _ => sql_bail!(INVALID_PARAMETER_VALUE, "invalid statistics kind: \"{}\"", kind.as_str()),
         }))
     }
 

@@ -5,7 +5,7 @@
 //! none of its files. No call reads the disk.
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     oids::{GLOBAL_TABLESPACE, TABLESPACE},
 };
 use pg::Value;
@@ -78,5 +78,5 @@ fn check_tablespace(oid: u32) -> SqlResult<()> {
     if [TABLESPACE, GLOBAL_TABLESPACE].contains(&oid) {
         return Ok(());
     }
-    Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("tablespace with OID {oid} does not exist")))
+    Err(sql_error!(UNDEFINED_OBJECT, "tablespace with OID {oid} does not exist"))
 }

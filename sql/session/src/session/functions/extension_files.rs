@@ -3,7 +3,7 @@
 
 use catalog::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
     object::properties::ReferenceSystem,
     snapshot::extension_files::SEPARATOR,
     types::Datum,
@@ -62,7 +62,7 @@ pub(super) fn update_path_rows(catalog: &CatalogSnapshot, arguments: &[Value]) -
     let Some(name) = arguments.first().and_then(Value::as_str).filter(|name| !available::is_builtin(name)) else {
         return Ok(rows);
     };
-    let missing = || SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" is not available"));
+    let missing = || sql_error!(FEATURE_NOT_SUPPORTED, "extension \"{name}\" is not available");
     let package = catalog.extension_package(name)?.ok_or_else(missing)?;
 
     let versions = package.versions();
@@ -82,7 +82,7 @@ pub(super) fn update_path_rows(catalog: &CatalogSnapshot, arguments: &[Value]) -
 impl Session {
     /// Runs `flaredb.install_extension_file`. Fails with 22004 if the name is NULL.
     pub(super) async fn install_extension_file(&mut self, arguments: &[Datum]) -> SqlResult<()> {
-        let null_error = || SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "the name of the file must not be null");
+        let null_error = || sql_error!(NULL_VALUE_NOT_ALLOWED, "the name of the file must not be null");
         let change = Change::File(text_argument(arguments, 0).ok_or_else(null_error)?, text_argument(arguments, 1));
         self.run_schema_change(SchemaStatement::Extension(change), false).await.map(drop)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, Table,
     access::denied,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     oids,
     role::acl,
     table_locks::Mode,
@@ -43,9 +43,9 @@ fn table_by_oid(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
         .find(|(index_oid, _)| *index_oid == oid);
     let name = index.map(|(_, name)| name.clone()).or_else(|| Some(catalog.securable(oid)?.name));
     let Some(name) = name else {
-        return Err(SqlError::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")));
+        sql_bail!(UNDEFINED_TABLE, "relation with OID {oid} does not exist");
     };
-    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a stored table or materialized view")))
+    Err(sql_error!(WRONG_OBJECT_TYPE, "\"{name}\" is not a stored table or materialized view"))
 }
 
 /// Fails with 42501 unless the user may read every row and column, because the check's report shows row values.

@@ -3,7 +3,7 @@
 use analyzer::ddl::access::{AccessChange, ObjectName};
 use catalog::{
     access::{Class, denied, roles},
-    error::{Redaction, SqlError, SqlResult, SqlState},
+    error::{Redaction, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     large_object::{self, LargeObjects, MAX_BYTES, Metadata, missing},
     role::acl::{self, Grantors, Privileges},
     types::Datum,
@@ -30,14 +30,10 @@ pub(crate) fn is_lo_function(name: &str) -> bool {
     name.starts_with("lo_") || matches!(name, "loread" | "lowrite" | "obj_description" | "has_largeobject_privilege")
 }
 
-fn invalid_argument_error(message: String) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-}
-
 /// Validates a position in an object. `what` names it in the error.
 fn check_position(target: i64, what: &str) -> SqlResult<u64> {
     let valid = u64::try_from(target).ok().filter(|target| *target <= MAX_BYTES);
-    valid.ok_or_else(|| invalid_argument_error(format!("invalid large object {what} target: {target}")))
+    valid.ok_or_else(|| sql_error!(INVALID_PARAMETER_VALUE, "invalid large object {what} target: {target}"))
 }
 
 /// Returns a position as the result of the function `name`. Only the functions that end in 64 return a `bigint`.
@@ -89,7 +85,7 @@ pub(crate) async fn eval_large_object_function(
         "lo_get" => {
             let length = if arguments.len() > 1 { number(2) } else { i64::MAX };
             let length = u64::try_from(length)
-                .map_err(|_| invalid_argument_error("requested length cannot be negative".into()))?;
+                .map_err(|_| sql_error!(INVALID_PARAMETER_VALUE, "requested length cannot be negative"))?;
 
             let objects = large_objects_at_statement_snapshot(access).await?;
             let metadata = metadata_if_permitted(access, &objects, oid, acl::SELECT).await?;
@@ -248,12 +244,9 @@ async fn create_large_object(
     }
 
     const OID_INDEX_NAME: &str = "pg_largeobject_metadata_oid_index";
-    Err(SqlError::new(
-        SqlState::UNIQUE_VIOLATION,
-        format!("duplicate key value violates unique constraint \"{OID_INDEX_NAME}\""),
-    )
-    .with_row_detail(format!("Key (oid)=({oid}) already exists."), Redaction::SUPERUSERS_ONLY)
-    .with_constraint(OID_INDEX_NAME))
+    Err(sql_error!(UNIQUE_VIOLATION, "duplicate key value violates unique constraint \"{OID_INDEX_NAME}\"")
+        .with_row_detail(format!("Key (oid)=({oid}) already exists."), Redaction::SUPERUSERS_ONLY)
+        .with_constraint(OID_INDEX_NAME))
 }
 
 /// Implements `lo_unlink`: deletes an object, and closes the transaction's descriptors of it.
@@ -279,7 +272,7 @@ async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: 
     if writes {
         access.admit_write("lo_open(INV_WRITE)", false)?;
     } else if flags & INV_READ == 0 {
-        return Err(invalid_argument_error(format!("invalid flags for opening a large object: {flags}")));
+        sql_bail!(INVALID_PARAMETER_VALUE, "invalid flags for opening a large object: {flags}");
     }
 
     let objects = LargeObjects::new(access.txn().await?.as_statement(), access.backend.database.large_objects);
@@ -315,7 +308,7 @@ async fn read_or_seek(
     } else {
         // `whence` is SEEK_SET (0), SEEK_CUR (1) or SEEK_END (2).
         let origin = usize::try_from(whence).ok().and_then(|at| [0, open.position, metadata.length].get(at).copied());
-        let origin = origin.ok_or_else(|| invalid_argument_error(format!("invalid whence setting: {whence}")))?;
+        let origin = origin.ok_or_else(|| sql_error!(INVALID_PARAMETER_VALUE, "invalid whence setting: {whence}"))?;
         let target = check_position(origin.cast_signed().wrapping_add(amount), "seek")?;
         (target, position_datum(name, number, target))
     };
@@ -333,8 +326,7 @@ async fn lock_object_for_write(
     access.admit_growth(command, false)?;
     let open = access.get_or_begin_transaction()?.large_objects.get(number)?.clone();
     if open.snapshot.is_some() {
-        let message = format!("large object descriptor {number} was not opened for writing");
-        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "large object descriptor {number} was not opened for writing");
     }
 
     let objects = lock_large_object(access, open.oid).await?;
@@ -507,7 +499,7 @@ async fn write_large_object(
     data: &[u8],
 ) -> SqlResult<()> {
     if offset + data.len() as u64 > MAX_BYTES {
-        return Err(invalid_argument_error(format!("invalid large object write request size: {}", data.len())));
+        sql_bail!(INVALID_PARAMETER_VALUE, "invalid large object write request size: {}", data.len());
     }
     objects.write(oid, metadata, offset, data).await
 }
@@ -523,7 +515,7 @@ async fn read_large_object(
 ) -> SqlResult<Vec<u8>> {
     let length = metadata.length.saturating_sub(offset).min(max_bytes);
     if length > MAX_READ_BYTES {
-        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "large object read request is too large"));
+        sql_bail!(PROGRAM_LIMIT_EXCEEDED, "large object read request is too large");
     }
     guard.check(length as usize)?;
     objects.read(oid, offset, length as usize).await

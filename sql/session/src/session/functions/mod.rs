@@ -17,7 +17,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use catalog::{
     access::SequenceUse,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_error},
     types::{Datum, FormatSettings, PgType},
 };
 use gateway::{
@@ -274,8 +274,8 @@ fn current_setting(view: &SessionView<'_>, arguments: &[Datum]) -> SqlResult<Dat
 
 /// Implements `set_config`, where NULL resets the setting. Returns the new value. Fails with 42704, 22023 or 55P02.
 fn set_config(editor: &mut SettingsEditor<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
-    let name = text_argument(arguments, 0)
-        .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
+    let name =
+        text_argument(arguments, 0).ok_or_else(|| sql_error!(NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
     match text_argument(arguments, 1) {
         Some(value) if is_transaction_mode_setting(name) => {
             editor.transaction().set_mode_from_setting(name, value, true)?

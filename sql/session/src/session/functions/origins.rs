@@ -2,7 +2,7 @@
 
 use catalog::{
     CatalogSnapshot, SessionRef,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     role::acl,
     types::Datum,
 };
@@ -147,15 +147,12 @@ pub(crate) async fn eval_origin_function(
 /// Looks up an origin. Fails with 42704 if there is none.
 async fn find_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<Origin> {
     let origin = origin::find(&access.txn().await?.at_fresh_snapshot(), name).await?;
-    origin.ok_or_else(|| {
-        SqlError::new(SqlState::UNDEFINED_OBJECT, format!("replication origin \"{name}\" does not exist"))
-    })
+    origin.ok_or_else(|| sql_error!(UNDEFINED_OBJECT, "replication origin \"{name}\" does not exist"))
 }
 
 async fn create_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<Datum> {
     if name.starts_with("pg_") || ["any", "none"].iter().any(|word| word.eq_ignore_ascii_case(name)) {
-        let message = format!("replication origin name \"{name}\" is reserved");
-        return Err(SqlError::new(SqlState::RESERVED_NAME, message)
+        return Err(sql_error!(RESERVED_NAME, "replication origin name \"{name}\" is reserved")
             .with_detail("Origin names \"any\", \"none\", and names starting with \"pg_\" are reserved."));
     }
 

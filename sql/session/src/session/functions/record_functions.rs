@@ -3,7 +3,7 @@
 use catalog::{
     Address, CatalogSnapshot,
     access::Securable,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     large_object,
     role::acl,
 };
@@ -51,23 +51,20 @@ fn check_restore_stats_target(catalog: &CatalogSnapshot, arguments: &[Value]) ->
         return Ok(());
     }
     if !catalog.has_schema(schema) {
-        return Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")));
+        sql_bail!(INVALID_SCHEMA_NAME, "schema \"{schema}\" does not exist");
     }
     if catalog.resolve_sequence(Some(schema), name).is_ok() {
-        let message = format!("cannot modify statistics for relation \"{name}\"");
-        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+        return Err(sql_error!(WRONG_OBJECT_TYPE, "cannot modify statistics for relation \"{name}\"")
             .with_detail("This operation is not supported for sequences."));
     }
 
     match (catalog.resolve(Some(schema), name), column.as_str()) {
         (Err(error), _) if !catalog.has_relation(schema, name) => Err(error),
         (Ok(_), Some(column)) if SYSTEM_COLUMNS.contains(&column) => {
-            let message = format!("cannot modify statistics on system column \"{column}\"");
-            Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+            Err(sql_error!(FEATURE_NOT_SUPPORTED, "cannot modify statistics on system column \"{column}\""))
         }
         (Ok(table), Some(column)) if table.position(column).is_none() => {
-            let message = format!("column \"{column}\" of relation \"{name}\" does not exist");
-            Err(SqlError::new(SqlState::UNDEFINED_COLUMN, message))
+            Err(sql_error!(UNDEFINED_COLUMN, "column \"{column}\" of relation \"{name}\" does not exist"))
         }
         _ => Ok(()),
     }

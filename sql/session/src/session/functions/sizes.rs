@@ -4,7 +4,7 @@
 use catalog::{
     CatalogSnapshot, LeasedCatalog, Table,
     access::Securable,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     oids,
     role::{READ_ALL_STATS, acl},
     types::Datum,
@@ -61,7 +61,7 @@ fn relation_key_ranges(
     let oid = arguments[0].as_i64().unwrap_or(0) as u32;
     let fork = if let Some(Datum::Text(fork)) = arguments.get(1) { fork.as_str() } else { "main" };
     if !["main", "fsm", "vm", "init"].contains(&fork) {
-        let error = SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid fork name");
+        let error = sql_error!(INVALID_PARAMETER_VALUE, "invalid fork name");
         return Err(error.with_hint("Valid fork names are \"main\", \"fsm\", \"vm\", and \"init\"."));
     }
 

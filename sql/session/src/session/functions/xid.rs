@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     types::{Datum, FormatSettings, PgType, Text, opaque},
 };
 use gateway::{
@@ -125,7 +125,7 @@ pub(crate) async fn xid_status(gateway: &Gateway, xid: &Datum) -> SqlResult<Datu
         XidStatus::Committed => Ok(Datum::text("committed")),
         XidStatus::Aborted => Ok(Datum::text("aborted")),
         XidStatus::Unknown if xid >= gateway.client().timestamp().await?.0 => {
-            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future")))
+            Err(sql_error!(INVALID_PARAMETER_VALUE, "transaction ID {xid} is in the future"))
         }
         XidStatus::Unknown => Err(SqlError::unsupported("the status of a transaction whose outcome no node remembers")),
     }

@@ -13,7 +13,7 @@ use catalog::{
     table_locks::Mode,
     types::{Datum, FormatSettings, PgType, values},
 };
-use pg::{CallScope, Value, authority::Authority, host::StatementHost, session_snapshot::ValueSettings};
+use pg::{CallScope, Value, authority::Authority, host::StatementHost, pg_error, session_snapshot::ValueSettings};
 use system::functions;
 use table::reader::Reader;
 
@@ -166,8 +166,7 @@ impl pg::Host for SessionHost<'_> {
 
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> pg::Result<()> {
         let catalog = self.catalog_seen_by_functions();
-        let dropped_error =
-            || pg::Error::new(pg::SqlState::UNDEFINED_FUNCTION, "a function was dropped while the statement ran");
+        let dropped_error = || pg_error!(UNDEFINED_FUNCTION, "a function was dropped while the statement ran");
         // `definer` is the oid of a SECURITY DEFINER function, which runs as its owner.
         let function = definer.map(|oid| catalog.securable(oid).ok_or_else(dropped_error)).transpose()?;
         let user = function.map(|function| catalog.protection(&function).owner);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use catalog::{
     access::{Securable, denied},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     role::{POSTGRES, acl},
 };
 use futures::{FutureExt, future::BoxFuture};
@@ -75,8 +75,7 @@ impl SqlNode {
 
         let name = &startup.database;
         let Ok(database) = current.database(name) else {
-            let message = format!("database \"{name}\" does not exist");
-            return Err(SqlError::new(SqlState::INVALID_CATALOG_NAME, message).fatal());
+            return Err(sql_error!(INVALID_CATALOG_NAME, "database \"{name}\" does not exist").fatal());
         };
         if !database.connects {
             let message = format!("database \"{name}\" is not currently accepting connections");
@@ -104,8 +103,7 @@ impl SqlNode {
         ] {
             if !role.superuser && !startup.is_replication && usize::try_from(limit).is_ok_and(|limit| sessions > limit)
             {
-                let message = format!("too many connections for {kind} \"{name}\"");
-                return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message).fatal());
+                return Err(sql_error!(TOO_MANY_CONNECTIONS, "too many connections for {kind} \"{name}\"").fatal());
             }
         }
         Ok(session)

@@ -4,7 +4,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
 use catalog::{
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
     types::{Datum, Format, binary, text},
 };
 use futures::future::BoxFuture;
@@ -195,14 +195,12 @@ impl Session {
 
         let types = &prepared.plan.param_types;
         if params.len() != types.len() {
-            return Err(SqlError::new(
-                SqlState::PROTOCOL_VIOLATION,
-                format!(
-                    "bind message supplies {} parameters, but prepared statement \"{statement}\" requires {}",
-                    params.len(),
-                    types.len()
-                ),
-            ));
+            sql_bail!(
+                PROTOCOL_VIOLATION,
+                "bind message supplies {} parameters, but prepared statement \"{statement}\" requires {}",
+                params.len(),
+                types.len()
+            );
         }
         if param_formats.len() > 1 && param_formats.len() != params.len() {
             return Err(SqlError::new(

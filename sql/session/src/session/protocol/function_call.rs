@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     name::quoted,
     types::Format,
 };
@@ -52,10 +52,7 @@ impl Session {
             None if self.snapshot().object_with(function).is_some() => {
                 return Err(SqlError::unsupported("a FunctionCall message for a user-defined function"));
             }
-            None => {
-                let message = format!("function with OID {function} does not exist");
-                return Err(SqlError::new(SqlState::UNDEFINED_FUNCTION, message));
-            }
+            None => sql_bail!(UNDEFINED_FUNCTION, "function with OID {function} does not exist"),
         };
 
         if arguments.len() != types.len() {

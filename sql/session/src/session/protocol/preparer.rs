@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_error},
     types::PgType,
 };
 use memory::Allocated;
@@ -31,7 +31,7 @@ impl StatementPreparer<'_> {
         let type_of = |oid: &u32| {
             PgType::from_oid(*oid)
                 .filter(|_| !pg::oids::is_user_defined(*oid) || pg::catalog::type_of(*oid).is_some())
-                .ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist")))
+                .ok_or_else(|| sql_error!(UNDEFINED_OBJECT, "type with OID {oid} does not exist"))
         };
         let declared: Vec<PgType> = param_oids.iter().map(type_of).collect::<SqlResult<_>>()?;
 

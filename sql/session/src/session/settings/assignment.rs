@@ -7,7 +7,7 @@ use catalog::{
         time_zone,
         units::{self, duration},
     },
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     oids,
 };
 use executor::plan_cache::PlanCacheMode;
@@ -303,10 +303,7 @@ impl Settings {
             SettingKind::Advice => Advice::parse(value).map(|_| value.to_owned())?,
             SettingKind::Seed => parse_seed(value).map(|_| row.default.to_owned())?,
             SettingKind::DefaultOnly if row.name == WITH_OIDS_SETTING && parse_bool(value) == Some(true) => {
-                return Err(SqlError::new(
-                    SqlState::FEATURE_NOT_SUPPORTED,
-                    "tables declared WITH OIDS are not supported",
-                ));
+                sql_bail!(FEATURE_NOT_SUPPORTED, "tables declared WITH OIDS are not supported");
             }
             SettingKind::Locale if values::is_supported_locale(value) => value.to_owned(),
             SettingKind::DefaultOnly | SettingKind::Locale => {

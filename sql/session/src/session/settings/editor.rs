@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use catalog::error::{Severity, SqlError, SqlResult, SqlState};
+use catalog::error::{Severity, SqlError, SqlResult, SqlState, sql_error};
 use gateway::config::{ClientAccess, Startup};
 use pg::settings::{SetStatement, parse_bool};
 
@@ -100,7 +100,7 @@ impl SettingsEditor<'_> {
 
         match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
             (Some(name), None) if guc_flags_of(name).any(|flag| flag == "NO_RESET") => {
-                Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("parameter \"{name}\" cannot be reset")))
+                Err(sql_error!(FEATURE_NOT_SUPPORTED, "parameter \"{name}\" cannot be reset"))
             }
             (Some(name), Some(value)) if is_transaction_mode_setting(name) => {
                 let applies =

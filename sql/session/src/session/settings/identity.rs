@@ -12,7 +12,7 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, Roles,
     access::denied,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     snapshot::SessionRoles,
 };
 use pg::settings::Assignment;
@@ -75,7 +75,7 @@ impl SessionView<'_> {
             return Ok(SessionIdentity { session_user, role });
         };
 
-        let missing = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("role \"{name}\" does not exist"));
+        let missing = || sql_error!(INVALID_PARAMETER_VALUE, "role \"{name}\" does not exist");
         let role = catalog.roles().named(name).ok_or_else(missing)?.oid;
         match setting {
             ROLE_SETTING if catalog.can_set_role(session_user, role) => {
@@ -203,8 +203,7 @@ impl SettingsEditor<'_> {
             self.view().check_may_set_in_session(&name, self.settings.session_roles().user)?;
             let without_reset = ["transaction_isolation", "transaction_read_only", "transaction_deferrable", "seed"];
             if is_strict && without_reset.contains(&name.as_str()) {
-                let message = format!("parameter \"{name}\" cannot be set locally in functions");
-                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                sql_bail!(FEATURE_NOT_SUPPORTED, "parameter \"{name}\" cannot be set locally in functions");
             }
 
             let (kind, lookup) = match as_role_setting_name(&name) {
@@ -249,8 +248,7 @@ pub(in crate::session) fn resolve_text_search_config(catalog: &CatalogSnapshot, 
         _ => None,
     };
     qualified_name.ok_or_else(|| {
-        let message = format!("invalid value for parameter \"default_text_search_config\": \"{name}\"");
-        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        sql_error!(INVALID_PARAMETER_VALUE, "invalid value for parameter \"default_text_search_config\": \"{name}\"")
     })
 }
 

@@ -5,7 +5,7 @@
 
 use catalog::{
     configuration::tenant::{CPU_WEIGHT, MAX_DATABASE_SIZE, MEMORY_LIMIT},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
 };
 
 /// Fails with 55P02 for a setting of which no single session can have a value of its own.
@@ -13,7 +13,6 @@ pub(super) fn check_not_group_setting(name: &str) -> SqlResult<()> {
     if ![CPU_WEIGHT, MEMORY_LIMIT, MAX_DATABASE_SIZE].iter().any(|setting| setting.eq_ignore_ascii_case(name)) {
         return Ok(());
     }
-    let message = format!("parameter \"{}\" cannot be set for one session", name.to_lowercase());
-    Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message)
+    Err(sql_error!(CANT_CHANGE_RUNTIME_PARAM, "parameter \"{}\" cannot be set for one session", name.to_lowercase())
         .with_hint("Use ALTER DATABASE, ALTER ROLE or ALTER SYSTEM."))
 }

@@ -1,7 +1,7 @@
 //! Parses the `options` parameter of the startup packet, which holds settings in the form of server command-line
 //! switches: `-c name=value -csearch_path="a",public --jit=off`. Pure logic, without I/O.
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_error};
 use pg::settings::parse_bool;
 
 /// Parses the startup parameter `replication`, and returns whether it asks for logical replication. Fails with
@@ -12,10 +12,7 @@ pub fn asks_for_replication(value: &str) -> SqlResult<bool> {
         Some(false) => Ok(false),
         Some(true) => Err(SqlError::unsupported("a connection for physical replication")
             .with_hint("For logical replication, name a database and connect with replication=database.")),
-        None => {
-            let message = format!("invalid value for parameter \"replication\": \"{value}\"");
-            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
-        }
+        None => Err(sql_error!(INVALID_PARAMETER_VALUE, "invalid value for parameter \"replication\": \"{value}\"")),
     }
 }
 
@@ -53,7 +50,7 @@ fn invalid_option_error(word: &str) -> SqlError {
     if is_switch && word != "-c" {
         return SqlError::unsupported(format!("the start-up switch {word}")).with_hint("Settings are -c name=value.");
     }
-    SqlError::new(SqlState::SYNTAX_ERROR, format!("invalid command-line argument for server process: {word}"))
+    sql_error!(SYNTAX_ERROR, "invalid command-line argument for server process: {word}")
 }
 
 /// Splits `options` at blanks. A backslash escapes the next character.
@@ -74,6 +71,8 @@ fn split_words(options: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use catalog::error::SqlState;
+
     use super::*;
 
     fn read(options: &str) -> Vec<(String, String)> {

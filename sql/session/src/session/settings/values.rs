@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_error};
 use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
 
 use super::descriptions::{is_boolean, with_valid_units_hint};
@@ -18,7 +18,7 @@ const PLPGSQL_SETTINGS: [&str; 5] =
 
 /// Returns the error 42704 for an unknown setting.
 pub(crate) fn unknown_setting_error(name: &str) -> SqlError {
-    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
+    sql_error!(UNDEFINED_OBJECT, "unrecognized configuration parameter \"{name}\"")
 }
 
 /// Returns whether `name` is the C library's for a locale whose numbers, amounts and dates FlareDB writes as PostgreSQL
@@ -57,8 +57,7 @@ pub(crate) fn check_custom_name(name: &str, reserves_plpgsql: bool) -> SqlResult
     } else {
         return Ok(());
     };
-    Err(SqlError::new(SqlState::INVALID_NAME, format!("invalid configuration parameter name \"{name}\""))
-        .with_detail(detail))
+    Err(sql_error!(INVALID_NAME, "invalid configuration parameter name \"{name}\"").with_detail(detail))
 }
 
 /// Parses a value of `seed`. Fails with 22023 unless it is a number from -1 to 1.
@@ -73,7 +72,7 @@ pub(crate) fn read_only_setting_error(name: &str) -> SqlError {
         "sighup" => " now",
         _ => "",
     };
-    SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed{when}"))
+    sql_error!(CANT_CHANGE_RUNTIME_PARAM, "parameter \"{name}\" cannot be changed{when}")
 }
 
 /// Returns the error 22023 for a value that the setting does not take.

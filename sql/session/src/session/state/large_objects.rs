@@ -1,7 +1,7 @@
 //! The large objects that a transaction has opened.
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
     large_object::LargeObjects,
 };
 
@@ -37,9 +37,7 @@ impl Descriptors {
 
     pub(crate) fn get(&mut self, number: i64) -> SqlResult<&mut LargeObjectDescriptor> {
         let descriptor = usize::try_from(number).ok().and_then(|at| self.0.get_mut(at)?.as_mut());
-        descriptor.ok_or_else(|| {
-            SqlError::new(SqlState::UNDEFINED_OBJECT, format!("invalid large-object descriptor: {number}"))
-        })
+        descriptor.ok_or_else(|| sql_error!(UNDEFINED_OBJECT, "invalid large-object descriptor: {number}"))
     }
 
     /// Stores a descriptor under the lowest free number, and returns that number.

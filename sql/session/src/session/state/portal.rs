@@ -6,7 +6,7 @@ use std::{
 };
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     types::{Datum, Format},
 };
 use copy_format::RowWriter;
@@ -186,8 +186,7 @@ impl Portal {
             other => matches!(other, PortalState::Failed),
         };
         if has_ended {
-            let message = format!("portal \"{name}\" cannot be run");
-            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "portal \"{name}\" cannot be run");
         }
         Ok(())
     }
@@ -307,7 +306,7 @@ impl RunningStatement {
 
 /// Returns error 34000 for an unknown portal.
 pub(crate) fn no_portal_error(name: &str) -> SqlError {
-    SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
+    sql_error!(INVALID_CURSOR_NAME, "portal \"{name}\" does not exist")
 }
 
 /// Creates a statement that has run to its end, with all its result `rows` ready for the client.

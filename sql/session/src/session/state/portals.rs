@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     types::Format,
 };
 use executor::plan_cache::CachedQuery;
@@ -128,7 +128,7 @@ impl Portals {
     /// Fails with 42P03 if the name is taken.
     pub fn check_new_name(&self, name: &str) -> SqlResult<()> {
         if self.by_name.contains_key(name) {
-            return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
+            sql_bail!(DUPLICATE_CURSOR, "cursor \"{name}\" already exists");
         }
         Ok(())
     }
@@ -202,5 +202,5 @@ impl Portals {
 
 /// Returns error 34000 for an unknown cursor.
 pub(crate) fn no_cursor_error(name: &str) -> SqlError {
-    SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
+    sql_error!(INVALID_CURSOR_NAME, "cursor \"{name}\" does not exist")
 }

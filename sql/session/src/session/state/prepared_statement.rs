@@ -6,7 +6,7 @@ use std::{
 };
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     types::PgType,
 };
 use gateway::Gateway;
@@ -130,8 +130,7 @@ impl PreparedStatements {
         if name.is_empty() {
             self.0.remove(name);
         } else if self.0.contains_key(name) {
-            let message = format!("prepared statement \"{name}\" already exists");
-            return Err(SqlError::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
+            sql_bail!(DUPLICATE_PREPARED_STATEMENT, "prepared statement \"{name}\" already exists");
         }
 
         let named = (!name.is_empty()).then(source);

@@ -8,7 +8,7 @@ use std::{
 use catalog::{
     CatalogSnapshot, LeasedCatalog, SchemaFence,
     access::past::PastCatalog,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     table_locks::SessionId,
 };
 use ddl::PendingDdl;
@@ -132,8 +132,7 @@ impl OpenTransaction {
         // A KV transaction that is still `AtFirstRead` has only taken locks, which does not count as a query.
         if self.txn.is_some() && self.isolation != isolation {
             if self.first_snapshot != FirstSnapshot::AtFirstRead {
-                let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
-                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+                sql_bail!(ACTIVE_SQL_TRANSACTION, "SET TRANSACTION ISOLATION LEVEL must be called before any query");
             }
             if [self.isolation, isolation].contains(&Isolation::Serializable) {
                 return Err(SqlError::unsupported("changing to or from SERIALIZABLE after LOCK TABLE"));
@@ -210,9 +209,9 @@ pub(crate) struct Transaction {
 
 /// Returns error 25P02 for a statement in a failed transaction.
 pub(crate) fn failed_txn_error() -> SqlError {
-    SqlError::new(
-        SqlState::IN_FAILED_SQL_TRANSACTION,
-        "current transaction is aborted, commands ignored until end of transaction block",
+    sql_error!(
+        IN_FAILED_SQL_TRANSACTION,
+        "current transaction is aborted, commands ignored until end of transaction block"
     )
 }
 

@@ -5,7 +5,7 @@
 //!
 //! A statement that may add data is also checked against `flaredb.max_database_size` here.
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_bail};
 use executor::plan_cache::CachedQuery;
 
 use crate::{
@@ -105,8 +105,7 @@ impl TransactionAccess<'_> {
     /// query or a savepoint, and with 0A000 on a standby.
     pub(crate) fn set_read_only(&mut self, read_only: bool) -> SqlResult<()> {
         if !read_only && self.settings.parsed.in_hot_standby {
-            let message = "cannot set transaction read-write mode during recovery";
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "cannot set transaction read-write mode during recovery");
         }
 
         let open = self.get_or_begin_transaction()?;

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use catalog::{
     CatalogSnapshot,
     access::past::PastCatalog,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     store::{self, dropped},
     table_locks::Mode,
     user_types,
@@ -197,8 +197,7 @@ impl TransactionAccess<'_> {
     pub(crate) async fn begin_as_of(&mut self, as_of_time: &AsOfTime) -> SqlResult<()> {
         let open = self.get_or_begin_transaction()?;
         if open.txn.is_some() || open.pending.is_some() {
-            let message = "AS OF SYSTEM TIME must be said before any query";
-            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            sql_bail!(ACTIVE_SQL_TRANSACTION, "AS OF SYSTEM TIME must be said before any query");
         }
 
         let read_ts = self.resolve_as_of(as_of_time).await?;

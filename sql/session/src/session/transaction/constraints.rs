@@ -5,7 +5,7 @@ use std::sync::Arc;
 use analyzer::ddl::{Deferral, SetConstraints};
 use catalog::{
     CatalogSnapshot,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::RelationName,
 };
 use futures::{FutureExt, future::BoxFuture};
@@ -147,14 +147,13 @@ fn deferrable_constraint_ids(catalog: &CatalogSnapshot, name: &RelationName, def
     for schema in schemas {
         let constraints = constraints_named(catalog, schema, &name.name)?;
         if defer && constraints.contains(&None) {
-            let message = format!("constraint \"{}\" is not deferrable", name.name);
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+            sql_bail!(WRONG_OBJECT_TYPE, "constraint \"{}\" is not deferrable", name.name);
         }
         if !constraints.is_empty() {
             return Ok(constraints.into_iter().flatten().collect());
         }
     }
-    Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{}\" does not exist", name.name)))
+    Err(sql_error!(UNDEFINED_OBJECT, "constraint \"{}\" does not exist", name.name))
 }
 
 /// Returns one element for each constraint of a schema with this name: its id if it is deferrable, or else `None`.

@@ -1,6 +1,6 @@
 //! Runs BEGIN, SET TRANSACTION, COMMIT, ROLLBACK and the statements about savepoints.
 
-use catalog::error::{Severity, SqlError, SqlResult, SqlState};
+use catalog::error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error};
 use gateway::backend::Backend;
 use pg::{
     control::{ControlStatement, TransactionControl},
@@ -59,8 +59,7 @@ impl Session {
         if status == TransactionStatus::Idle {
             if chain {
                 let command = if commit { "COMMIT" } else { "ROLLBACK" };
-                let message = format!("{command} AND CHAIN can only be used in transaction blocks");
-                return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+                sql_bail!(NO_ACTIVE_SQL_TRANSACTION, "{command} AND CHAIN can only be used in transaction blocks");
             }
             let message = "there is no transaction in progress";
             self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
@@ -254,6 +253,6 @@ impl SessionView<'_> {
         } else {
             return Ok(());
         };
-        Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} cannot {place}")))
+        Err(sql_error!(ACTIVE_SQL_TRANSACTION, "{command} cannot {place}"))
     }
 }

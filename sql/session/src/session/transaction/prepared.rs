@@ -7,7 +7,7 @@ use catalog::{
     access::denied,
     changes::CatalogChanges,
     descriptor::TEMPORARY,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     store::{
         prepared::{PreparedRecord, SERIALIZABLE_LOCK},
         temporary_storage::is_temporary_storage,
@@ -54,7 +54,7 @@ fn finish_error(error: SqlError) -> SqlError {
     if let Some(detail) = &error.detail {
         cause = format!("{cause}: {detail}");
     }
-    SqlError::new(SqlState::TRANSACTION_RESOLUTION_UNKNOWN, "the prepared transaction may not be finished yet")
+    sql_error!(TRANSACTION_RESOLUTION_UNKNOWN, "the prepared transaction may not be finished yet")
         .with_detail(cause)
         .with_hint("Repeat the statement in a new session, through any node.")
         .fatal()
@@ -201,8 +201,7 @@ impl Session {
                 .filter_map(|used| catalog.by_id(RelationId::from(used.table).oid))
                 .any(|table| table.is_temporary())
         {
-            let message = "cannot PREPARE a transaction that has operated on temporary objects";
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "cannot PREPARE a transaction that has operated on temporary objects");
         }
 
         let drops_long_values = discards_recorded_long_values(self.ensure_open_transaction()?);
@@ -223,12 +222,11 @@ impl Session {
         }
 
         if gid.len() > MAX_GID_BYTES {
-            let message = format!("transaction identifier \"{gid}\" is too long");
-            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            sql_bail!(INVALID_PARAMETER_VALUE, "transaction identifier \"{gid}\" is too long");
         }
         match u32::try_from(catalog.cluster_settings().value(Setting::MaxPreparedTransactions)) {
             Ok(limit) if limit > 0 => Ok(limit),
-            _ => Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "prepared transactions are disabled")
+            _ => Err(sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "prepared transactions are disabled")
                 .with_hint("Raise max_prepared_transactions with ALTER SYSTEM.")),
         }
     }
@@ -251,8 +249,7 @@ impl Session {
             }
             // A lost transaction does not keep its database from being dropped.
             if record.database != database && catalog.database_by_id(record.database).is_some() {
-                let message = "prepared transaction belongs to another database";
-                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                sql_bail!(FEATURE_NOT_SUPPORTED, "prepared transaction belongs to another database");
             }
             Ok(())
         };

@@ -5,7 +5,7 @@ use analyzer::ddl::{RelationName, Truncate};
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, LeasedCatalog, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     store::decoding_notes::{Message, Note, Truncation},
     types::Datum,
 };
@@ -123,8 +123,7 @@ pub(crate) async fn emit_logical_message(access: &mut TransactionAccess<'_>, arg
     };
 
     if prefix.as_str().len() + content.len() > MAX_LOGICAL_MESSAGE_BYTES {
-        let message = format!("a logical message has at most {MAX_LOGICAL_MESSAGE_BYTES} bytes");
-        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        sql_bail!(PROGRAM_LIMIT_EXCEEDED, "a logical message has at most {MAX_LOGICAL_MESSAGE_BYTES} bytes");
     }
 
     let note = Note::Message(Message { transactional, prefix: prefix.as_str().to_owned(), content });

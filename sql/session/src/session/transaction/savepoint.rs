@@ -3,7 +3,7 @@
 //! A statement that fails after a savepoint releases the locks taken since, but keeps the transaction so that ROLLBACK
 //! TO can resume it. [`ddl::savepoint`] describes how schema changes are rolled back.
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_error};
 use futures::FutureExt;
 use gateway::{Gateway, backend::Backend};
 
@@ -32,8 +32,7 @@ impl Transaction {
         if self.in_block() {
             return Ok(());
         }
-        let message = format!("{command} can only be used in transaction blocks");
-        Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message))
+        Err(sql_error!(NO_ACTIVE_SQL_TRANSACTION, "{command} can only be used in transaction blocks"))
     }
 
     /// Makes the rows that are written from now on get the `xmin` of the innermost subtransaction.

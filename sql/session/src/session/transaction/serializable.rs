@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use catalog::{
     RelationId,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_error},
     store,
 };
 use futures::future::BoxFuture;
@@ -35,9 +35,7 @@ impl OpenTransaction {
 
     /// Sets DEFERRABLE for the open transaction. Fails with 25001 after a savepoint or a query.
     pub(crate) fn set_deferrable(&mut self, deferrable: bool) -> SqlResult<()> {
-        let too_late = |why: &str| {
-            Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("SET TRANSACTION [NOT] DEFERRABLE {why}")))
-        };
+        let too_late = |why: &str| Err(sql_error!(ACTIVE_SQL_TRANSACTION, "SET TRANSACTION [NOT] DEFERRABLE {why}"));
         if !self.savepoints.is_empty() {
             return too_late("cannot be called within a subtransaction");
         }

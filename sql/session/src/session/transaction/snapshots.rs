@@ -6,7 +6,7 @@
 
 use catalog::{
     access::past::snapshot_seal,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     store,
 };
 use gateway::{Gateway, backend::Backend};
@@ -38,10 +38,7 @@ impl TransactionAccess<'_> {
     pub(crate) async fn export_snapshot(&mut self) -> SqlResult<String> {
         let open = self.get_or_begin_transaction()?;
         if !open.savepoints.is_empty() {
-            return Err(SqlError::new(
-                SqlState::ACTIVE_SQL_TRANSACTION,
-                "cannot export a snapshot from a subtransaction",
-            ));
+            sql_bail!(ACTIVE_SQL_TRANSACTION, "cannot export a snapshot from a subtransaction");
         }
 
         let txn = self.txn().await?;
@@ -63,8 +60,7 @@ impl TransactionAccess<'_> {
     pub(crate) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<()> {
         let open = self.get_or_begin_transaction()?;
         if open.txn.is_some() || open.pending.is_some() || !open.savepoints.is_empty() {
-            let message = "SET TRANSACTION SNAPSHOT must be called before any query";
-            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            sql_bail!(ACTIVE_SQL_TRANSACTION, "SET TRANSACTION SNAPSHOT must be called before any query");
         }
         match open.isolation {
             Isolation::RepeatableRead => {}
@@ -100,10 +96,7 @@ impl TransactionAccess<'_> {
         let exporter = exporter.filter(|_| ts < txn.start_ts()).ok_or_else(invalid)?;
 
         if exporter.database_id != self.backend.database.id {
-            return Err(SqlError::new(
-                SqlState::FEATURE_NOT_SUPPORTED,
-                "cannot import a snapshot from a different database",
-            ));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "cannot import a snapshot from a different database");
         }
 
         // A node that has loaded the database only later must find out which tables and indexes are newer.

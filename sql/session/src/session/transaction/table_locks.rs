@@ -6,7 +6,7 @@ use analyzer::ddl::Lock;
 use catalog::{
     CatalogSnapshot, FenceOutcome, LeasedCatalog,
     access::{Class, denied},
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, sql_bail},
     name::RelationName,
     role::acl,
     store,
@@ -164,8 +164,7 @@ impl TransactionAccess<'_> {
     /// Runs LOCK TABLE. Fails with 25P01 outside of a transaction block, and with 55P03 if NOWAIT would have to wait.
     pub(crate) async fn run_lock_table(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<RunningStatement> {
         if single && !self.transaction.in_block() {
-            let message = "LOCK TABLE can only be used in transaction blocks";
-            return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            sql_bail!(NO_ACTIVE_SQL_TRANSACTION, "LOCK TABLE can only be used in transaction blocks");
         }
         if self.transaction.is_as_of() {
             return Err(SqlError::unsupported("LOCK TABLE in a transaction AS OF SYSTEM TIME"));

@@ -4,7 +4,7 @@
 use analyzer::ddl::{AlterAction, ColumnAction, Constraint, Ddl, Deferral};
 use catalog::{
     CatalogSnapshot, Table,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_bail},
 };
 use ddl::PendingDdl;
 use gateway::sequence::Sequences;
@@ -95,8 +95,7 @@ impl Session {
                     "MATERIALIZED VIEW" => "REFRESH MATERIALIZED VIEW",
                     _ => tag,
                 };
-                let message = format!("cannot {command} \"{}\" because it {reason}", table.name);
-                return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
+                sql_bail!(OBJECT_IN_USE, "cannot {command} \"{}\" because it {reason}", table.name);
             }
         }
         Ok(())

@@ -12,7 +12,7 @@ use analyzer::ddl::DatabaseStatement;
 use catalog::{
     CatalogSnapshot, Database,
     access::Securable,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
     garbage::Garbage,
     role::POSTGRES,
     store::{self, dropped},
@@ -43,8 +43,7 @@ pub(super) async fn create(
     single: bool,
 ) -> SqlResult<RunningStatement> {
     if !single {
-        let message = format!("{TAG} cannot run inside a transaction block");
-        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        sql_bail!(ACTIVE_SQL_TRANSACTION, "{TAG} cannot run inside a transaction block");
     }
     authorize::database(&session.snapshot(), statement)?;
 
@@ -92,8 +91,7 @@ async fn read_template(
 ) -> SqlResult<(Template, Database)> {
     let cluster = store::load_past(past, &present.empty_database(catalog::database::NONE)).await?;
     if cluster.version == 0 {
-        let message = "the time of AS OF SYSTEM TIME lies before the creation of this cluster";
-        return Err(SqlError::new(SqlState::SNAPSHOT_TOO_OLD, message));
+        sql_bail!(SNAPSHOT_TOO_OLD, "the time of AS OF SYSTEM TIME lies before the creation of this cluster");
     }
 
     let template = find_template(&cluster, present, name)?;

@@ -6,7 +6,7 @@ use analyzer::ddl::DatabaseStatement;
 use catalog::{
     CatalogSnapshot, Database,
     access::{Securable, denied},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     store::prepared::PreparedRecord,
 };
 use ddl::{
@@ -45,8 +45,7 @@ pub(super) async fn run(
         DatabaseStatement::Comment { .. } => "COMMENT",
     };
     if !single && matches!(statement, DatabaseStatement::Create { .. } | DatabaseStatement::Drop { .. }) {
-        let message = format!("{tag} cannot run inside a transaction block");
-        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        sql_bail!(ACTIVE_SQL_TRANSACTION, "{tag} cannot run inside a transaction block");
     }
 
     // Check the privileges before FORCE terminates any session.
@@ -181,8 +180,7 @@ async fn wait_until_database_unused(view: &SessionView<'_>, name: &str, force: b
             if count == 0 {
                 return Ok(());
             }
-            let message = format!("database \"{name}\" is being accessed by other users");
-            return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
+            return Err(sql_error!(OBJECT_IN_USE, "database \"{name}\" is being accessed by other users")
                 .with_detail(format!("Prepared transactions that use the database: {count}.")));
         }
 
@@ -195,8 +193,7 @@ async fn wait_until_database_unused(view: &SessionView<'_>, name: &str, force: b
         if clock.now() >= deadline {
             let count = others.len();
             let (verb, noun) = if count == 1 { ("is", "session") } else { ("are", "sessions") };
-            let message = format!("database \"{name}\" is being accessed by other users");
-            return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
+            return Err(sql_error!(OBJECT_IN_USE, "database \"{name}\" is being accessed by other users")
                 .with_detail(format!("There {verb} {count} other {noun} using the database.")));
         }
         clock.sleep(DISCONNECT_POLL_INTERVAL).await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use analyzer::ddl::DatabaseStatement;
 use catalog::{
     CatalogSnapshot,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, sql_bail},
     journal,
     role::POSTGRES,
     store,
@@ -90,8 +90,7 @@ impl Session {
         on_misplaced: OnMisplaced,
     ) -> SqlResult<Vec<String>> {
         if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains('\0') {
-            let message = format!("the name of a database must have 1 to {MAX_NAME_BYTES} bytes, and no zero byte");
-            return Err(SqlError::new(SqlState::INVALID_NAME, message));
+            sql_bail!(INVALID_NAME, "the name of a database must have 1 to {MAX_NAME_BYTES} bytes, and no zero byte");
         }
 
         let catalog = read_backup_catalog(&mut *backup, &database).await?;

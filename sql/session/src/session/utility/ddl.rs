@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use analyzer::ddl::{AlterAction, AlterTable, CreateTable, Ddl, DetachMode, DropOfNothing};
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
     name::RelationName,
 };
 use ddl::table::{alter_table, definition};
@@ -81,8 +81,7 @@ impl Session {
         let present_name = |kind: &str, table: &catalog::Table| match catalog.by_id(table.id) {
             Some(current) => Ok(RelationName::qualified(&current.schema, &current.name)),
             None => {
-                let message = format!("{kind} \"{}\" was removed concurrently", table.name);
-                Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+                Err(sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "{kind} \"{}\" was removed concurrently", table.name))
             }
         };
         let name = present_name("partitioned table", parent)?;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use analyzer::ddl::{CommandSubject, CreateIndex, Ddl, DdlCommand, DdlEvent, Utility, access::AccessStatement};
 use catalog::{
     Address, CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     types::Datum,
 };
 use ddl::{PendingDdl, command_report::ExecutedCommand, drop::Request, object::event_trigger};
@@ -278,8 +278,7 @@ impl EventTriggerRunner<'_> {
             if dry_run.changes.put.iter().all(|table| table.is_temporary()) {
                 return Ok(());
             }
-            let message = "DROP INDEX CONCURRENTLY must be first action in transaction";
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "DROP INDEX CONCURRENTLY must be first action in transaction");
         }
 
         let Ok(Some(Utility::Ddl(ddl))) = Utility::of(self.parsed, &self.session.backend.database.name) else {

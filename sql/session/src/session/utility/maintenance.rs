@@ -9,7 +9,7 @@ use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     access::{Class, Securable},
     annotation::{AnnotationKind, WHOLE},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
     table_locks::Mode,
     types::FormatSettings,
 };
@@ -42,8 +42,7 @@ pub(super) async fn run(session: &mut Session, statement: &Maintenance, single: 
     let is_vacuum = matches!(statement.tag, "VACUUM" | "ANALYZE");
     let was_in_vacuum = session.statement.is_in_vacuum;
     if is_vacuum && was_in_vacuum {
-        let message = format!("{} cannot be executed from VACUUM or ANALYZE", statement.tag);
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "{} cannot be executed from VACUUM or ANALYZE", statement.tag);
     }
 
     // `kept` lists the tables that the statement names.
@@ -116,8 +115,7 @@ impl Session {
             if table.annotation(AnnotationKind::Cluster, WHOLE).is_some() {
                 return Ok(());
             }
-            let message = format!("there is no previously clustered index for table \"{}\"", table.name);
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+            sql_bail!(UNDEFINED_OBJECT, "there is no previously clustered index for table \"{}\"", table.name);
         };
         if table.family.partitioned_by.is_some() {
             return ddl::table::hint::check_clusterable(table, index);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table,
     access::Securable,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     types::FormatSettings,
 };
 use ddl::table::{create_table, split_keys};
@@ -34,8 +34,7 @@ impl Session {
             Target::Create(_) => ("CREATE TABLE", "CREATE TABLE … SPLIT"),
         };
         if !single {
-            let message = format!("{command} cannot run inside a transaction block");
-            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            sql_bail!(ACTIVE_SQL_TRANSACTION, "{command} cannot run inside a transaction block");
         }
 
         let table = match &split.target {
@@ -121,10 +120,7 @@ fn table_of_index(
     match catalog.table_of_index(name.schema.as_deref(), &name.name) {
         Some(table) => Ok(Some(Arc::clone(table))),
         None if if_exists => Ok(skip_missing_relation(outbox, &name.name)),
-        None => {
-            let message = format!("index \"{}\" does not exist", name.name);
-            Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
-        }
+        None => Err(sql_error!(UNDEFINED_OBJECT, "index \"{}\" does not exist", name.name)),
     }
 }
 

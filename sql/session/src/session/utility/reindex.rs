@@ -9,7 +9,7 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     access::{Class, Securable},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     table_locks::Mode,
 };
 use ddl::{
@@ -56,8 +56,7 @@ fn check_not_in_block(single: bool, form: &str) -> SqlResult<()> {
     if single {
         return Ok(());
     }
-    let message = format!("REINDEX {form} cannot run inside a transaction block");
-    Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
+    Err(sql_error!(ACTIVE_SQL_TRANSACTION, "REINDEX {form} cannot run inside a transaction block"))
 }
 
 /// Returns the table that REINDEX names, or the table of the named index; `None` for a system table. Fails with 42P01
@@ -75,7 +74,7 @@ fn resolve_reindex_table<'a>(
         (Class::Table | Class::MaterializedView, false) => catalog.resolve(schema, &name.1).ok(),
         _ => {
             let expected = if is_index { "an index" } else { "a table or materialized view" };
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {expected}", name.1)));
+            sql_bail!(WRONG_OBJECT_TYPE, "\"{}\" is not {expected}", name.1);
         }
     };
     catalog.check_maintain(&relation)?;
@@ -87,7 +86,7 @@ fn resolve_reindex_table<'a>(
 
 /// Returns the error of REINDEX CONCURRENTLY for a system table.
 fn system_reindex_error() -> SqlError {
-    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot reindex system catalogs concurrently")
+    sql_error!(FEATURE_NOT_SUPPORTED, "cannot reindex system catalogs concurrently")
 }
 
 /// Checks REINDEX CONCURRENTLY of an index, which the statement names itself if `is_named`. Returns the warning with
@@ -100,8 +99,7 @@ fn concurrent_reindex_skip_warning(
     let index = &codec.descriptor;
     let is_exclusion = table.exclusions().any(|(excluding, _)| excluding.id == index.id);
     if is_exclusion && is_named {
-        let message = "concurrent index creation for exclusion constraints is not supported";
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        sql_bail!(FEATURE_NOT_SUPPORTED, "concurrent index creation for exclusion constraints is not supported");
     }
 
     let kind = if is_exclusion {
@@ -301,8 +299,7 @@ fn indexes_to_rebuild(
                 return Err(system_reindex_error());
             }
             if name.as_ref().is_some_and(|name| *name != access.backend.database.name) {
-                let message = "can only reindex the currently open database";
-                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                sql_bail!(FEATURE_NOT_SUPPORTED, "can only reindex the currently open database");
             }
 
             check_container(&Securable::database(&access.backend.database))?;

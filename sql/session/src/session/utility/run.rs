@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, sql_bail};
 use futures::future::BoxFuture;
 use gateway::thread;
 use pg::control::ControlStatement;
@@ -163,7 +163,7 @@ impl Session {
             let classified = parse_and_classify(text, &self.backend.database.name)?;
             let prepared = self.preparer().prepare_parsed_statement(text.to_owned(), classified, Vec::new())?;
             if let count @ 1.. = prepared.plan.param_types.len() {
-                return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
+                sql_bail!(UNDEFINED_PARAMETER, "there is no parameter ${count}");
             }
 
             if matches!(
@@ -181,8 +181,7 @@ impl Session {
                 && !is_repeatable
             {
                 let command = text.split_whitespace().next().unwrap_or_default().to_uppercase();
-                let message = format!("{command} is not allowed in an SQL function");
-                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                sql_bail!(FEATURE_NOT_SUPPORTED, "{command} is not allowed in an SQL function");
             }
 
             // If a rollback does not undo the command, the client's statement can no longer be retried.

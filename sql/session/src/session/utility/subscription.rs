@@ -6,7 +6,7 @@ use analyzer::ddl::{SubscriptionAction, SubscriptionStatement};
 use catalog::{
     CatalogSnapshot, ObjectDescriptor, SessionRef,
     access::denied,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
     object::properties::Subscription,
     subscription::origin_name,
     types::Datum,
@@ -306,7 +306,7 @@ pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: O
     origins::check_execute_privilege(&view.snapshot(), RESET_STATS_FUNCTION_OID)?;
     let oid = oid.and_then(Datum::as_i64);
     if oid == Some(0) {
-        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid subscription OID 0"));
+        sql_bail!(INVALID_PARAMETER_VALUE, "invalid subscription OID 0");
     }
 
     let mut ids = Vec::new();

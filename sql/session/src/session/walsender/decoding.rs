@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_error};
 use pg::{Rows, Value};
 use replication::{ChangeSource, Decoder, Lsn, Output, OutputOptions, OutputSettings};
 
@@ -38,8 +38,8 @@ struct SlotChangesRequest<'a> {
 
 impl<'a> SlotChangesRequest<'a> {
     fn new(arguments: &'a [Value]) -> SqlResult<Self> {
-        let null = |what: &str| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{what} must not be null"));
-        let refused = |rule: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("array must {rule}"));
+        let null = |what: &str| sql_error!(NULL_VALUE_NOT_ALLOWED, "{what} must not be null");
+        let refused = |rule: &str| sql_error!(FEATURE_NOT_SUPPORTED, "array must {rule}");
 
         let [slot, end, rows, options] = arguments else { return Err(SqlError::internal("an argument is missing")) };
         let slot = slot.as_str().ok_or_else(|| null("slot name"))?;

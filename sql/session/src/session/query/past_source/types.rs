@@ -11,7 +11,7 @@ use std::sync::Arc;
 use analyzer::{StoredColumn, StoredForm};
 use catalog::{
     CatalogSnapshot,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
 };
 use pg::{
     Catalog, Record, SessionSnapshot, Value,
@@ -100,7 +100,7 @@ impl TypeHistory {
         let namesake =
             self.schema_successor(old.namespace).and_then(|schema| self.present.collation_named(schema, &old.name));
         namesake.filter(|new| new.definition == old.definition).map(|new| new.oid).ok_or_else(|| {
-            SqlError::new(SqlState::UNDEFINED_OBJECT, format!("collation \"{}\" does not exist any more", old.name))
+            sql_error!(UNDEFINED_OBJECT, "collation \"{}\" does not exist any more", old.name)
                 .with_hint("Create the collation as it was, or run a query that reads only the past.")
         })
     }
@@ -121,8 +121,7 @@ impl TypeHistory {
         let old = type_in(&self.past, oid)?;
         let schema = self.schema_successor(old.namespace);
         let Some(new) = schema.and_then(|schema| self.present.type_named(schema, &old.name)) else {
-            let message = format!("type \"{}\" does not exist any more", old.name);
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message).with_hint(HINT));
+            return Err(sql_error!(UNDEFINED_OBJECT, "type \"{}\" does not exist any more", old.name).with_hint(HINT));
         };
 
         self.check_same_fields(&old, &new).map(|()| new)

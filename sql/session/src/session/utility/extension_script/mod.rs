@@ -10,7 +10,7 @@ use catalog::{
     Address, CatalogSnapshot,
     access::{Securable, denied},
     dependency,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::PG_CATALOG,
     role::{POSTGRES_OID, acl},
     snapshot::extension_files::{ControlFile, Package, Script},
@@ -79,16 +79,13 @@ pub(super) async fn run(
     Ok(RunningStatement::new_completed(tag))
 }
 
-pub(crate) fn invalid(message: String) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-}
-
 fn notice(message: String) -> SqlError {
     SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
 }
 
 fn target_version<'a>(control: &'a ControlFile, named: Option<&'a str>) -> SqlResult<&'a str> {
-    named.or(control.default_version.as_deref()).ok_or_else(|| invalid("version to install must be specified".into()))
+    let version = named.or(control.default_version.as_deref());
+    version.ok_or_else(|| sql_error!(INVALID_PARAMETER_VALUE, "version to install must be specified"))
 }
 
 /// Returns the role that runs a script with the parameters `control`; `None` for the user. Fails with 42501 if the
@@ -143,7 +140,7 @@ fn check_no_cycle(catalog: &CatalogSnapshot, name: &str, required: &str) -> SqlR
 }
 
 fn missing_requirement(name: &str) -> SqlError {
-    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("required extension \"{name}\" is not installed"))
+    sql_error!(UNDEFINED_OBJECT, "required extension \"{name}\" is not installed")
 }
 
 /// Returns a script's SQL, with its placeholders replaced and its `\echo` lines blanked, and its search path.
@@ -193,8 +190,7 @@ impl Session {
         };
 
         if !create.cascade && create.schema.as_ref().is_some_and(|named| named != schema) {
-            let message = format!("extension \"{}\" must be installed in schema \"{schema}\"", create.name);
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            sql_bail!(FEATURE_NOT_SUPPORTED, "extension \"{}\" must be installed in schema \"{schema}\"", create.name);
         }
         if schema != PG_CATALOG && !catalog.has_schema(schema) {
             self.run_utility(&format!("CREATE SCHEMA {}", quoted(schema))).await?;
@@ -211,9 +207,10 @@ impl Session {
         let name = package.name;
         let version = target_version(&package.control, create.version.as_deref())?;
         let scripts = package.path(None, version).ok_or_else(|| {
-            invalid(format!(
+            sql_error!(
+                INVALID_PARAMETER_VALUE,
                 "extension \"{name}\" has no installation script nor update path for version \"{version}\""
-            ))
+            )
         })?;
         let control = package.control_of(scripts[0].to)?;
         script_role(catalog, name, &control, &scripts[0])?;
@@ -267,7 +264,10 @@ impl Session {
         }
 
         let scripts = package.path(Some(old), new).ok_or_else(|| {
-            invalid(format!("extension \"{name}\" has no update path from version \"{old}\" to version \"{new}\""))
+            sql_error!(
+                INVALID_PARAMETER_VALUE,
+                "extension \"{name}\" has no update path from version \"{old}\" to version \"{new}\""
+            )
         })?;
         for script in &scripts {
             self.run_extension_script(name, &package.control_of(script.to)?, script).await?;
@@ -355,7 +355,7 @@ impl Session {
             let command = ClassifiedStatement::Command(Command::Rows(None));
             let prepared = self.preparer().prepare_parsed_statement(text.to_owned(), command, Vec::new())?;
             if let count @ 1.. = prepared.plan.param_types.len() {
-                return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
+                sql_bail!(UNDEFINED_PARAMETER, "there is no parameter ${count}");
             }
             for query in prepared.plan.queries() {
                 if !self.transaction().lock_query_tables(query)? {

@@ -4,7 +4,7 @@
 
 use ::replication::Lsn;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     types::text::MAX_NAME_BYTES,
 };
 
@@ -157,8 +157,7 @@ impl<'a> Parser<'a> {
         let mut options = vec![option(self)?];
         while self.accept(&Token::Symbol(',')) {
             if options.len() == MAX_OPTIONS {
-                let message = format!("a replication command has at most {MAX_OPTIONS} options");
-                return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+                sql_bail!(PROGRAM_LIMIT_EXCEEDED, "a replication command has at most {MAX_OPTIONS} options");
             }
             options.push(option(self)?);
         }

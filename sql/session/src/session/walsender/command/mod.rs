@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use catalog::{
     configuration::audit::AuditClass,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     types::{Datum, FormatSettings, PgType},
 };
 use futures::{FutureExt, future::BoxFuture};
@@ -152,8 +152,7 @@ async fn start_replication(
     options: &[(String, Option<String>)],
 ) -> SqlResult<CommandOutput> {
     if access.transaction.in_block() {
-        let message = "START_REPLICATION cannot run inside a transaction block";
-        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        sql_bail!(ACTIVE_SQL_TRANSACTION, "START_REPLICATION cannot run inside a transaction block");
     }
 
     let slot = access.slot_access().acquire_slot(slot).await?;

@@ -3,7 +3,7 @@
 use catalog::{
     access::denied,
     cluster::View,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     name::PG_CATALOG,
     system_table::SystemTable,
     types::Datum,
@@ -137,7 +137,7 @@ impl SlotAccess {
     async fn advance_slot(&self, name: &str, target: Lsn) -> SqlResult<Lsn> {
         self.check_slot_privilege()?;
         if target == Lsn(0) {
-            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid target WAL LSN"));
+            sql_bail!(INVALID_PARAMETER_VALUE, "invalid target WAL LSN");
         }
 
         let mut guard = self.acquire_slot(name).await?;

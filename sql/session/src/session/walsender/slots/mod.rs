@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use catalog::{
     CatalogSnapshot, LeasedCatalog,
     access::denied,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState, sql_error},
 };
 use gateway::{
     Gateway,
@@ -45,7 +45,7 @@ fn slot_state_error(message: String) -> SqlError {
 
 fn slot_in_use_error(name: &str, holder: Option<SlotHolder>) -> SqlError {
     let pid = holder.unwrap_or_default().session.pid;
-    SqlError::new(SqlState::OBJECT_IN_USE, format!("replication slot \"{name}\" is active for PID {pid}"))
+    sql_error!(OBJECT_IN_USE, "replication slot \"{name}\" is active for PID {pid}")
 }
 
 /// Fails with 55000 if the slot has been invalidated.
