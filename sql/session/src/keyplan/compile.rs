@@ -1,9 +1,8 @@
 //! Compiles simple statements to key plans: direct key accesses that bypass the planner. Pure logic, without I/O.
 
 use catalog::{
-    CatalogSnapshot, Sequence, Table,
+    CatalogSnapshot, Identity, Sequence, Table,
     descriptor::IndexColumn,
-    error::{SqlError, SqlResult, sql_bail},
     types::{Datum, PgType},
 };
 use scalar::{CompileError, Compiler, Scalar, StatementInputs, assignment};
@@ -22,7 +21,7 @@ use table::write::Target;
 use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access, returning::Projection};
 use crate::keyplan::{
     canonical::{self, is_default},
-    identity, index_only,
+    index_only,
     returning::mark,
 };
 
@@ -37,6 +36,8 @@ type Result<T> = std::result::Result<T, CompileError>;
 
 /// Compiles a simple statement to direct key accesses. Fails with `CompileError::Unknown` if the statement needs the
 /// planner and the executor, or if PostgreSQL's grammar, whose tree is `parsed`, does not read it as `statement`.
+///
+/// It may fail in that way for a wrong statement too, because the analyser reports every error.
 ///
 /// Only statements that [`syntax::candidate`] accepts get here.
 pub fn compile(
@@ -356,41 +357,42 @@ fn column_scan_order(requested: &OrderByOptions, column: &IndexColumn, table: &T
     }
 }
 
+/// Returns the position of a column that an INSERT lists or an UPDATE assigns.
+fn target_column(table: &Table, name: &ObjectName) -> Result<usize> {
+    let name = relation_name(name)?;
+    let at = table.position(&name.name).filter(|at| name.schema.is_none() && !table.columns[*at].hidden);
+    at.ok_or(CompileError::Unknown)
+}
+
 /// Returns the positions of the columns that an INSERT lists, or of all visible columns if it has no column list.
-pub fn insert_columns(table: &Table, columns: &[ObjectName]) -> SqlResult<Vec<usize>> {
+fn insert_columns(table: &Table, columns: &[ObjectName]) -> Result<Vec<usize>> {
     if columns.is_empty() {
         return Ok(table.visible().map(|(at, _)| at).collect());
     }
     let mut positions = Vec::with_capacity(columns.len());
     for name in columns {
-        let name = relation_name(name)?.name;
-        let at = table.position(&name).filter(|at| !table.columns[*at].hidden);
-        let at = at.ok_or_else(|| SqlError::undefined_column(&name, &table.name))?;
-
+        let at = target_column(table, name)?;
         if positions.contains(&at) {
-            sql_bail!(DUPLICATE_COLUMN, "column \"{name}\" specified more than once");
+            return Err(CompileError::Unknown);
         }
         positions.push(at);
     }
     Ok(positions)
 }
 
-/// The table an INSERT writes to.
-pub fn insert_table(insert: &Insert, catalog: &CatalogSnapshot) -> SqlResult<Table> {
-    let TableObject::TableName(name) = &insert.table else {
-        return Err(SqlError::unsupported("INSERT into something that is no table"));
-    };
-    let name = relation_name(name)?;
-    let table = catalog.resolve(name.schema.as_deref(), &name.name)?;
-    catalog.check_not_other_temporary(table, "access")?;
-    table.check_collator_versions()?;
-    Ok(Table::clone(table))
+/// Compiles a value other than DEFAULT for a column. One that is GENERATED ALWAYS takes no such value.
+fn compile_value(compiler: &mut Compiler<'_>, table: &Table, at: usize, expr: &Expr) -> Result<Scalar> {
+    let column = &table.columns[at];
+    if column.identity == Some(Identity::Always) {
+        return Err(CompileError::Unknown);
+    }
+    compiler.assigned(expr, column.column_type, &column.name)
 }
 
-/// Returns a column's compiled DEFAULT, or NULL if it has none. Fails with 0A000 if the default comes from a sequence.
-pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
+/// Returns a column's compiled DEFAULT, or NULL if it has none. Fails if the default comes from a sequence.
+fn default_scalar(table: &Table, at: usize) -> Result<Scalar> {
     match (scalar::default::of(table, at)?, &table.columns[at].default) {
-        (None, Some(_)) => Err(SqlError::unsupported("this use of a default that is drawn from a sequence")),
+        (None, Some(_)) => Err(CompileError::Unknown),
         (scalar, _) => Ok(scalar.unwrap_or(Scalar::Literal(Datum::Null))),
     }
 }
@@ -400,7 +402,8 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
     if insert.on.is_some() {
         return Err(CompileError::Unknown);
     }
-    let table = insert_table(insert, catalog)?;
+    let TableObject::TableName(name) = &insert.table else { return Err(CompileError::Unknown) };
+    let table = resolve_table(name, catalog)?;
     if table.family.partitioned_by.is_some() || table.has_opaque_unique_keys() {
         return Err(CompileError::Unknown);
     }
@@ -416,17 +419,14 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
             vec![compile_values_row(&mut compiler, &table, &[], &[], is_only_row)?]
         }
         Some(query) => {
-            identity::check_source(query, &table, &columns)?;
-
             let SetExpr::Values(values) = &*query.body else { return Err(CompileError::Unknown) };
             if query.with.is_some() || query.order_by.is_some() || query.limit_clause.is_some() {
                 return Err(CompileError::Unknown);
             }
             if values.rows.windows(2).any(|pair| pair[0].len() != pair[1].len()) {
-                return Err(CompileError::Error(SqlError::syntax("VALUES lists must all be the same length")));
+                return Err(CompileError::Unknown);
             }
-            // Leave the error "INSERT has more target columns than expressions" to the analyser, which knows its
-            // position.
+            // Only an INSERT without a column list may leave out the last values.
             if !insert.columns.is_empty() && values.rows.iter().any(|row| row.len() < columns.len()) {
                 return Err(CompileError::Unknown);
             }
@@ -443,19 +443,15 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
         draws.clear();
     }
 
-    let (returning, params) =
-        returning(&table, insert_table_alias(insert), insert.returning.as_deref(), compiler.params)?;
+    let alias = insert.table_alias.as_ref().map(|alias| folded(&alias.alias));
+    let (returning, params) = returning(&table, alias, insert.returning.as_deref(), compiler.params)?;
 
     let plan = InsertPlan { target: Target::new(table), rows, draws, returning };
     Ok(CompiledPlan { plan: KeyPlan::Insert(plan), params: params.finish()? })
 }
 
-fn insert_table_alias(insert: &Insert) -> Option<String> {
-    insert.table_alias.as_ref().map(|alias| folded(&alias.alias))
-}
-
 /// Compiles an optional RETURNING list over the table's rows. Also returns the updated parameter types.
-pub fn returning(
+fn returning(
     table: &Table,
     alias: Option<String>,
     items: Option<&[SelectItem]>,
@@ -476,7 +472,7 @@ fn compile_values_row(
     is_only_row: bool,
 ) -> Result<(Vec<Scalar>, Vec<Sequence>)> {
     if row.len() > columns.len() {
-        return Err(SqlError::syntax("INSERT has more expressions than target columns").into());
+        return Err(CompileError::Unknown);
     }
 
     // Columns without a value get their defaults. The caller has already refused a column list longer than the row.
@@ -488,7 +484,7 @@ fn compile_values_row(
     loop {
         for &(at, expr) in &cells {
             values[at] = match expr.filter(|expr| !is_default(expr)) {
-                Some(expr) => compiler.assigned(expr, table.columns[at].column_type, &table.columns[at].name)?,
+                Some(expr) => compile_value(compiler, table, at, expr)?,
                 None => compile_default(compiler, table, at)?,
             };
         }
@@ -510,30 +506,8 @@ fn compile_default(compiler: &mut Compiler<'_>, table: &Table, at: usize) -> Res
             let drawn = compiler.draw(sequence)?;
             assignment(drawn, column.column_type, &column.name)
         }
-        None => Ok(default_scalar(table, at)?),
+        None => default_scalar(table, at),
     }
-}
-
-/// Returns the SET list of an UPDATE as (column position, expression). Fails with 0A000 for `SET (a, b) = …`.
-pub fn assignment_targets<'a>(update: &'a Update, table: &Table) -> SqlResult<Vec<(usize, &'a Expr)>> {
-    let mut targets: Vec<(usize, &Expr)> = Vec::with_capacity(update.assignments.len());
-    for assignment in &update.assignments {
-        let AssignmentTarget::ColumnName(name) = &assignment.target else {
-            return Err(SqlError::unsupported("UPDATE … SET (a, b) = …"));
-        };
-        let name = relation_name(name)?;
-        let at = match name.schema {
-            None => table.position(&name.name).filter(|at| !table.columns[*at].hidden),
-            Some(ref composite) => return Err(SqlError::undefined_column(composite, &table.name)),
-        };
-        let at = at.ok_or_else(|| SqlError::undefined_column(&name.name, &table.name))?;
-
-        if targets.iter().any(|(other, _)| *other == at) {
-            return Err(SqlError::syntax(format!("multiple assignments to same column \"{}\"", name.name)));
-        }
-        targets.push((at, &assignment.value));
-    }
-    Ok(targets)
 }
 
 /// Compiles an UPDATE by key. Fails with `CompileError::Unknown` if the executor must run it.
@@ -544,10 +518,16 @@ fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementI
 
     let (table, alias) = resolve_plain_table(&update.table, catalog)?;
     let mut compiler = Compiler::over(&table, alias, params);
-    let mut assignments = Vec::with_capacity(update.assignments.len());
-    for (at, expr) in assignment_targets(update, &table)? {
+    let mut assignments: Vec<(usize, Scalar)> = Vec::with_capacity(update.assignments.len());
+    for assignment in &update.assignments {
+        let AssignmentTarget::ColumnName(name) = &assignment.target else { return Err(CompileError::Unknown) };
+        let at = target_column(&table, name)?;
+        if assignments.iter().any(|(other, _)| *other == at) {
+            return Err(CompileError::Unknown);
+        }
+
         let column = &table.columns[at];
-        identity::check_assigned(&table, at, expr)?;
+        let expr = &assignment.value;
         let draws_from_sequence = is_default(expr) && column.sequence.is_some();
         if draws_from_sequence || (column.collator.is_some() && table.has_opaque_unique_keys()) {
             return Err(CompileError::Unknown);
@@ -556,7 +536,7 @@ fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementI
         let scalar = if is_default(expr) {
             default_scalar(&table, at)?
         } else {
-            compiler.assigned(expr, column.column_type, &column.name)?
+            compile_value(&mut compiler, &table, at, expr)?
         };
         assignments.push((at, scalar));
     }
@@ -596,10 +576,7 @@ fn compile_update_or_delete(
         return Err(CompileError::Unknown);
     }
 
-    let returning = match items {
-        Some(items) => Some(Projection::compile(&mut compiler, table, items)?),
-        None => None,
-    };
+    let returning = items.map(|items| Projection::compile(&mut compiler, table, items)).transpose()?;
     let params = compiler.params.finish()?;
     let target = Target::new(table.clone());
     let needed_columns = columns_read_by_change(&target, &selection, assignments.as_deref(), returning.as_ref());

@@ -20,7 +20,6 @@ pub mod compile;
 pub(crate) mod execution_state;
 pub mod explain;
 pub(crate) mod hint;
-mod identity;
 mod index_only;
 mod lock_filter;
 mod long_values;
