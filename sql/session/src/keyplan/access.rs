@@ -132,6 +132,11 @@ impl ColumnBounds {
     }
 }
 
+/// Leaves the statement to the planner and the executor if `condition` holds.
+pub(super) fn decline_if(condition: bool) -> Result<(), CompileError> {
+    if condition { Err(CompileError::Unknown) } else { Ok(()) }
+}
+
 /// Splits a WHERE clause into a key access and a filter. Returns a `CompileError` if a part of it does not compile.
 pub fn select(
     compiler: &mut Compiler<'_>,
@@ -188,9 +193,7 @@ fn select_by_primary_key(
     }
 
     let access = primary_key_access(bounds)?;
-    if scans_all_hash_shards(&access, table.hash_shards) {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(scans_all_hash_shards(&access, table.hash_shards))?;
 
     let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
     let has_residual_condition = filter.is_some();
@@ -205,9 +208,7 @@ fn scans_all_hash_shards(access: &Access, hash_shards: u8) -> bool {
 
 fn compile_filter(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar, CompileError> {
     let filter = compiler.expr(conjunct)?;
-    if filter.column_type.pg_type != PgType::Bool {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(filter.column_type.pg_type != PgType::Bool)?;
     Ok(filter.scalar)
 }
 
@@ -307,9 +308,7 @@ fn try_add_key_condition(
                 values.push(value);
             }
 
-            if bounds[at].equal_values.is_some() {
-                return Err(CompileError::Unknown);
-            }
+            decline_if(bounds[at].equal_values.is_some())?;
             bounds[at].equal_values = Some(values);
             Ok(true)
         }
@@ -388,9 +387,7 @@ fn as_key_comparison(
     };
 
     // Keys of an opaque type, which is stored in PostgreSQL's binary form, are left to the executor.
-    if table.columns[column].column_type.is_opaque() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(table.columns[column].column_type.is_opaque())?;
 
     // The constant must have the column's type to be encoded as a key. Other comparisons stay row filters.
     let from = operator.takes[constant_side].pg_type;
@@ -422,17 +419,13 @@ fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError>
     let prefix_len = bounds.iter().take_while(|column| column.equal_values.is_some()).count();
     if prefix_len == width {
         // Point lookups cannot apply a range bound as well, and the bound is not in the row filter.
-        if bounds.iter().any(|column| column.lower_bound.is_some() || column.upper_bound.is_some()) {
-            return Err(CompileError::Unknown);
-        }
+        decline_if(bounds.iter().any(|column| column.bound_count() > 0))?;
 
         // The points are all combinations of the columns' values.
         let mut points: Vec<Vec<KeyValue>> = vec![Vec::with_capacity(width)];
         for column in bounds {
             let values = column.equal_values.unwrap_or_default();
-            if points.len() * values.len() > MAX_POINT_KEYS {
-                return Err(CompileError::Unknown);
-            }
+            decline_if(points.len() * values.len() > MAX_POINT_KEYS)?;
             points = points
                 .into_iter()
                 .flat_map(|point| {
@@ -452,19 +445,13 @@ fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError>
     let mut prefix = Vec::with_capacity(prefix_len);
     for column in bounds.by_ref().take(prefix_len) {
         let mut values = column.equal_values.unwrap_or_default();
-        if values.len() != 1 || column.lower_bound.is_some() || column.upper_bound.is_some() {
-            return Err(CompileError::Unknown);
-        }
+        decline_if(values.len() != 1 || column.lower_bound.is_some() || column.upper_bound.is_some())?;
         prefix.append(&mut values);
     }
 
     let next = bounds.next().unwrap_or_default();
     // A condition on a later key column, such as `b` in `a > 1 AND b = 2`, cannot be part of the range, and it was not
     // added to the row filter. So leave such a statement to the planner.
-    if bounds
-        .any(|column| column.equal_values.is_some() || column.lower_bound.is_some() || column.upper_bound.is_some())
-    {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(bounds.any(|column| column.comparison_count() > 0))?;
     Ok(Access::Range { prefix, low: next.lower_bound, high: next.upper_bound })
 }

@@ -18,7 +18,11 @@ use syntax::{
 };
 use table::write::Target;
 
-use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access, returning::Projection};
+use super::{
+    Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection,
+    access::{self, decline_if},
+    returning::Projection,
+};
 use crate::keyplan::{
     canonical::{self, is_default},
     index_only,
@@ -65,24 +69,18 @@ pub fn compile(
 
 /// Resolves a FROM item that is a plain user table, and returns it with its alias.
 fn resolve_plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Table, Option<String>)> {
-    if !from.joins.is_empty() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(!from.joins.is_empty())?;
     let TableFactor::Table { name, alias, args: None, with_hints, version: None, partitions, sample: None, .. } =
         &from.relation
     else {
         return Err(CompileError::Unknown);
     };
     let renames_columns = alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());
-    if !with_hints.is_empty() || !partitions.is_empty() || renames_columns {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(!with_hints.is_empty() || !partitions.is_empty() || renames_columns)?;
 
     let table = resolve_table(name, catalog)?;
     // A table with partitions or children needs the executor.
-    if table.family.has_others_rows() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(table.family.has_others_rows())?;
     Ok((table, alias.as_ref().map(|alias| folded(&alias.name))))
 }
 
@@ -103,9 +101,7 @@ pub(super) fn as_single_table_select<'q>(
     let SetExpr::Select(select) = &*query.body else { return Err(CompileError::Unknown) };
     let has_no_extra_clauses =
         query.with.is_none() && query.fetch.is_none() && query.for_clause.is_none() && query.pipe_operators.is_empty();
-    if !has_no_extra_clauses || !has_only_basic_clauses(select) {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(!has_no_extra_clauses || !has_only_basic_clauses(select))?;
 
     let [from] = select.from.as_slice() else { return Err(CompileError::Unknown) };
     let (table, alias) = resolve_plain_table(from, catalog)?;
@@ -115,9 +111,7 @@ pub(super) fn as_single_table_select<'q>(
 /// Compiles a SELECT of few rows of one table. Fails with `CompileError::Unknown` if the executor must run it.
 fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     let (select, table, alias) = as_single_table_select(query, catalog)?;
-    if select.distinct.is_some() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(select.distinct.is_some())?;
     let lock = compile_locking_clause(query, alias.as_deref().unwrap_or(&table.name))?;
 
     let mut compiler = Compiler::over(&table, alias, params);
@@ -140,13 +134,9 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
     };
     // Leave wide range scans to the executor, which scans in parallel and pushes filters down to the stores.
     let filters_until_limit = limit.is_some() && selection.filter.is_some() && selection.index.is_none();
-    if !is_narrow || filters_until_limit {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(!is_narrow || filters_until_limit)?;
 
-    if filters_on_another_index(&table, &selection) {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(filters_on_another_index(&table, &selection))?;
 
     // Find the columns that the query reads. If an index has them all, the table's rows need not be fetched.
     let mut needed_columns = vec![false; table.columns.len()];
@@ -168,9 +158,7 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
     }
 
     // Only statistics can tell whether fetching all these rows by key is faster than scanning the primary key's range.
-    if selection.replaces_key_range && is_range && !is_index_only && limit.is_none() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(selection.replaces_key_range && is_range && !is_index_only && limit.is_none())?;
 
     let params = compiler.params.finish()?;
     let reverse = order == ScanOrder::Descending;
@@ -238,9 +226,7 @@ fn compile_limit(compiler: &mut Compiler<'_>, query: &Query) -> Result<Option<Sc
     let LimitClause::LimitOffset { limit: Some(limit), offset: None, limit_by } = clause else {
         return Err(CompileError::Unknown);
     };
-    if !limit_by.is_empty() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(!limit_by.is_empty())?;
 
     let scalar = compiler.assigned(limit, PgType::Int8.plain(), "limit").map_err(|_| CompileError::Unknown)?;
     if scalar.is_constant() { Ok(Some(scalar)) } else { Err(CompileError::Unknown) }
@@ -264,9 +250,7 @@ fn scan_order(
 ) -> Result<ScanOrder> {
     let Some(order_by) = &query.order_by else { return Ok(ScanOrder::Any) };
     let OrderByKind::Expressions(expressions) = &order_by.kind else { return Err(CompileError::Unknown) };
-    if order_by.interpolate.is_some() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(order_by.interpolate.is_some())?;
 
     // Count the leading key columns that equalities fix. The scan is ordered by the remaining ones.
     let key = key_order_columns(table, selection);
@@ -280,9 +264,7 @@ fn scan_order(
     let mut order = ScanOrder::Any;
     for expression in expressions {
         let column = order_by_column_position(compiler, select, &expression.expr)?;
-        if expression.with_fill.is_some() {
-            return Err(CompileError::Unknown);
-        }
+        decline_if(expression.with_fill.is_some())?;
 
         // A column that an equality fixes has the same value in all rows, so it does not affect their order.
         if key[..prefix_len].iter().any(|fixed_column| fixed_column.at == column) {
@@ -292,9 +274,7 @@ fn scan_order(
         // Every other item must be the key's next column, and all must need the same direction.
         let Some(next) = rest.next().filter(|next| next.at == column) else { return Err(CompileError::Unknown) };
         let direction = column_scan_order(&expression.options, next, table).ok_or(CompileError::Unknown)?;
-        if order != ScanOrder::Any && order != direction {
-            return Err(CompileError::Unknown);
-        }
+        decline_if(order != ScanOrder::Any && order != direction)?;
         order = direction;
     }
     Ok(order)
@@ -312,9 +292,7 @@ pub(super) fn order_by_column_position(compiler: &mut Compiler<'_>, select: &Sel
     };
     let is_column =
         matches!(expr, Expr::CompoundIdentifier(_)) || matches!(expr, Expr::Identifier(name) if !is_alias(name));
-    if !is_column {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(!is_column)?;
 
     match compiler.expr(expr)?.scalar {
         Scalar::Column(column) => Ok(column),
@@ -372,9 +350,7 @@ fn insert_columns(table: &Table, columns: &[ObjectName]) -> Result<Vec<usize>> {
     let mut positions = Vec::with_capacity(columns.len());
     for name in columns {
         let at = target_column(table, name)?;
-        if positions.contains(&at) {
-            return Err(CompileError::Unknown);
-        }
+        decline_if(positions.contains(&at))?;
         positions.push(at);
     }
     Ok(positions)
@@ -383,9 +359,7 @@ fn insert_columns(table: &Table, columns: &[ObjectName]) -> Result<Vec<usize>> {
 /// Compiles a value other than DEFAULT for a column. One that is GENERATED ALWAYS takes no such value.
 fn compile_value(compiler: &mut Compiler<'_>, table: &Table, at: usize, expr: &Expr) -> Result<Scalar> {
     let column = &table.columns[at];
-    if column.identity == Some(Identity::Always) {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(column.identity == Some(Identity::Always))?;
     compiler.assigned(expr, column.column_type, &column.name)
 }
 
@@ -399,14 +373,10 @@ fn default_scalar(table: &Table, at: usize) -> Result<Scalar> {
 
 /// Compiles INSERT … VALUES. Fails with `CompileError::Unknown` if the executor must run it, as for ON CONFLICT.
 fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
-    if insert.on.is_some() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(insert.on.is_some())?;
     let TableObject::TableName(name) = &insert.table else { return Err(CompileError::Unknown) };
     let table = resolve_table(name, catalog)?;
-    if table.family.partitioned_by.is_some() || table.has_opaque_unique_keys() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(table.family.partitioned_by.is_some() || table.has_opaque_unique_keys())?;
 
     let columns = insert_columns(&table, &insert.columns)?;
     // This compiler records the `nextval` calls ("draws"), so that their values can be fetched before the rows are
@@ -420,16 +390,10 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
         }
         Some(query) => {
             let SetExpr::Values(values) = &*query.body else { return Err(CompileError::Unknown) };
-            if query.with.is_some() || query.order_by.is_some() || query.limit_clause.is_some() {
-                return Err(CompileError::Unknown);
-            }
-            if values.rows.windows(2).any(|pair| pair[0].len() != pair[1].len()) {
-                return Err(CompileError::Unknown);
-            }
+            decline_if(query.with.is_some() || query.order_by.is_some() || query.limit_clause.is_some())?;
+            decline_if(values.rows.windows(2).any(|pair| pair[0].len() != pair[1].len()))?;
             // Only an INSERT without a column list may leave out the last values.
-            if !insert.columns.is_empty() && values.rows.iter().any(|row| row.len() < columns.len()) {
-                return Err(CompileError::Unknown);
-            }
+            decline_if(!insert.columns.is_empty() && values.rows.iter().any(|row| row.len() < columns.len()))?;
 
             let is_only_row = values.rows.len() == 1;
             let rows =
@@ -471,9 +435,7 @@ fn compile_values_row(
     row: &[Expr],
     is_only_row: bool,
 ) -> Result<(Vec<Scalar>, Vec<Sequence>)> {
-    if row.len() > columns.len() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(row.len() > columns.len())?;
 
     // Columns without a value get their defaults. The caller has already refused a column list longer than the row.
     let mut cells = Vec::from_iter(columns.iter().copied().zip(row.iter().map(Some)));
@@ -512,9 +474,7 @@ fn compile_default(compiler: &mut Compiler<'_>, table: &Table, at: usize) -> Res
 
 /// Compiles an UPDATE by key. Fails with `CompileError::Unknown` if the executor must run it.
 fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
-    if update.from.is_some() || update.or.is_some() || update.limit.is_some() || !update.order_by.is_empty() {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(update.from.is_some() || update.or.is_some() || update.limit.is_some() || !update.order_by.is_empty())?;
 
     let (table, alias) = resolve_plain_table(&update.table, catalog)?;
     let mut compiler = Compiler::over(&table, alias, params);
@@ -522,16 +482,12 @@ fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementI
     for assignment in &update.assignments {
         let AssignmentTarget::ColumnName(name) = &assignment.target else { return Err(CompileError::Unknown) };
         let at = target_column(&table, name)?;
-        if assignments.iter().any(|(other, _)| *other == at) {
-            return Err(CompileError::Unknown);
-        }
+        decline_if(assignments.iter().any(|(other, _)| *other == at))?;
 
         let column = &table.columns[at];
         let expr = &assignment.value;
         let draws_from_sequence = is_default(expr) && column.sequence.is_some();
-        if draws_from_sequence || (column.collator.is_some() && table.has_opaque_unique_keys()) {
-            return Err(CompileError::Unknown);
-        }
+        decline_if(draws_from_sequence || (column.collator.is_some() && table.has_opaque_unique_keys()))?;
 
         let scalar = if is_default(expr) {
             default_scalar(&table, at)?
@@ -572,9 +528,7 @@ fn compile_update_or_delete(
     items: Option<&[SelectItem]>,
 ) -> Result<CompiledPlan> {
     let selection = access::select(&mut compiler, table, selection)?;
-    if !key_plan_can_lock_rows(&selection) {
-        return Err(CompileError::Unknown);
-    }
+    decline_if(!key_plan_can_lock_rows(&selection))?;
 
     let returning = items.map(|items| Projection::compile(&mut compiler, table, items)).transpose()?;
     let params = compiler.params.finish()?;
