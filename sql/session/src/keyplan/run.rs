@@ -283,15 +283,7 @@ async fn select_locking_rows(
         let rows = locking.lock_as(txn, table, &keys, clause.mode, clause.on_locked).await?;
         Ok(keys.into_iter().zip(rows).collect())
     };
-    let locked_rows = lock_rows(
-        plan.selector(),
-        state,
-        txn,
-        keys,
-        RowLockOptions { mode: clause.mode, wait_policy: clause.on_locked },
-        lock,
-    )
-    .await?;
+    let locked_rows = lock_rows(plan.selector(), state, txn, keys, clause.mode, clause.on_locked, lock).await?;
 
     let mut rows = Rows { count: locked_rows.len(), datums: Vec::new() };
     for row in &locked_rows {
@@ -548,7 +540,7 @@ async fn rows_to_change(plan: &ModifyPlan, state: &ExecutionState<'_>, txn: &Txn
         };
         Ok(keys.into_iter().zip(rows).collect())
     };
-    lock_rows(plan.selector(), state, txn, keys, RowLockOptions { mode, wait_policy: OnLocked::Wait }, lock).await
+    lock_rows(plan.selector(), state, txn, keys, mode, OnLocked::Wait, lock).await
 }
 
 /// Returns whether an UPDATE could violate a constraint: the table has a CHECK or a partition bound, or the statement
@@ -621,12 +613,6 @@ async fn read_rows_at_snapshot(
     Ok(rows)
 }
 
-/// How strongly rows are locked, and what happens at a row that another transaction has locked.
-struct RowLockOptions {
-    mode: RowLockMode,
-    wait_policy: OnLocked,
-}
-
 /// Locks the rows under `keys` by calling `lock`. Returns the newest version of each row, if it passes the filter.
 ///
 /// With a filter, or under REPEATABLE READ or SERIALIZABLE, the rows are first read at the snapshot. Only those that
@@ -637,7 +623,8 @@ async fn lock_rows<L>(
     state: &ExecutionState<'_>,
     txn: &Txn,
     mut keys: Vec<Bytes>,
-    RowLockOptions { mode, wait_policy: on_locked }: RowLockOptions,
+    mode: RowLockMode,
+    on_locked: OnLocked,
     lock: impl FnOnce(Vec<Bytes>) -> L,
 ) -> SqlResult<Vec<DecodedRow>>
 where
