@@ -170,13 +170,10 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
             sizes::eval_size_function(access.gateway, &catalog, access.catalog, txn.as_ref(), name, arguments).await
         }
         "pg_sequence_last_value" => sequence_last_value(access, &arguments[0]).await,
-        _ => match AdvisoryLockCall::from_name(name) {
-            Some(call) => {
-                access.backend.advisory.set_timeout(access.settings.parsed.lock_timeout);
-                call.run(access.backend, arguments).await
-            }
-            None => Err(SqlError::unsupported(format!("the function {name}"))),
-        },
+        _ => {
+            access.backend.advisory.set_timeout(access.settings.parsed.lock_timeout);
+            call_advisory_function(access.backend, name, arguments).await
+        }
     }
 }
 
@@ -285,76 +282,38 @@ fn set_config(editor: &mut SettingsEditor<'_>, arguments: &[Datum]) -> SqlResult
     current_setting(&editor.view(), &arguments[..1])
 }
 
-/// The operation and mode of an advisory lock function.
-#[derive(Clone, Copy)]
-struct AdvisoryLockCall {
-    operation: AdvisoryLockOperation,
-    is_shared: bool,
-}
+/// Takes or releases the advisory lock that the arguments name: one `bigint`, or two integers. Fails with 0A000 if
+/// `function` is not about advisory locks.
+async fn call_advisory_function(backend: &Backend, function: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+    let numbers: Vec<i64> = arguments.iter().filter_map(Datum::as_i64).collect();
+    let name = match numbers.as_slice() {
+        [first, second] => Name::Two(*first as i32, *second as i32),
+        [one] => Name::One(*one),
+        _ => Name::One(0),
+    };
+    let shared = function.ends_with("_shared");
+    let request = |scope: Scope, wait: bool| AdvisoryRequest { name, shared, scope, wait, label: backend.label() };
 
-#[derive(Clone, Copy)]
-enum AdvisoryLockOperation {
-    /// A `pg_advisory_lock*` or `pg_advisory_xact_lock*` function: waits for the lock, and returns void.
-    Lock(Scope),
-    /// A `pg_try_advisory_*` function: does not wait, and returns whether it got the lock.
-    Try(Scope),
-    /// `pg_advisory_unlock` or its shared form: releases the lock, and returns whether it was held.
-    Unlock,
-    /// `pg_advisory_unlock_all`: releases all session-level locks, and returns void.
-    UnlockAll,
-}
-
-impl AdvisoryLockCall {
-    fn from_name(name: &str) -> Option<Self> {
-        use AdvisoryLockOperation::{Lock, Try, Unlock, UnlockAll};
-        let shared = name.ends_with("_shared");
-        let kind = match name.strip_suffix("_shared").unwrap_or(name) {
-            "pg_advisory_lock" => Lock(Scope::Session),
-            "pg_advisory_xact_lock" => Lock(Scope::Transaction),
-            "pg_try_advisory_lock" => Try(Scope::Session),
-            "pg_try_advisory_xact_lock" => Try(Scope::Transaction),
-            "pg_advisory_unlock" => Unlock,
-            "pg_advisory_unlock_all" => UnlockAll,
-            _ => return None,
-        };
-        Some(AdvisoryLockCall { operation: kind, is_shared: shared })
-    }
-
-    /// Takes or releases the advisory lock that the arguments name: one `bigint`, or two integers.
-    async fn run(self, backend: &Backend, arguments: &[Datum]) -> SqlResult<Datum> {
-        let numbers: Vec<i64> = arguments.iter().filter_map(Datum::as_i64).collect();
-        let name = match numbers.as_slice() {
-            [first, second] => Name::Two(*first as i32, *second as i32),
-            [one] => Name::One(*one),
-            _ => Name::One(0),
-        };
-
-        let locks = &backend.advisory;
-        let shared = self.is_shared;
-        match self.operation {
-            AdvisoryLockOperation::Lock(scope) => {
-                locks.take(AdvisoryRequest { name, shared, scope, wait: true, label: backend.label() }).await?;
-                Ok(void_datum())
+    let locks = &backend.advisory;
+    match function.strip_suffix("_shared").unwrap_or(function) {
+        "pg_advisory_lock" => locks.take(request(Scope::Session, true)).await.map(|_| void_datum()),
+        "pg_advisory_xact_lock" => locks.take(request(Scope::Transaction, true)).await.map(|_| void_datum()),
+        "pg_try_advisory_lock" => locks.take(request(Scope::Session, false)).await.map(Datum::Bool),
+        "pg_try_advisory_xact_lock" => locks.take(request(Scope::Transaction, false)).await.map(Datum::Bool),
+        "pg_advisory_unlock" => {
+            let unlocked = locks.unlock(name, shared).await;
+            if !unlocked {
+                let mode = if shared { "ShareLock" } else { "ExclusiveLock" };
+                let message = format!("you don't own a lock of type {mode}");
+                backend.notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
             }
-            AdvisoryLockOperation::Try(scope) => {
-                let is_acquired =
-                    locks.take(AdvisoryRequest { name, shared, scope, wait: false, label: backend.label() }).await?;
-                Ok(Datum::Bool(is_acquired))
-            }
-            AdvisoryLockOperation::Unlock => {
-                let unlocked = locks.unlock(name, shared).await;
-                if !unlocked {
-                    let mode = if shared { "ShareLock" } else { "ExclusiveLock" };
-                    let message = format!("you don't own a lock of type {mode}");
-                    backend.notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
-                }
-                Ok(Datum::Bool(unlocked))
-            }
-            AdvisoryLockOperation::UnlockAll => {
-                locks.unlock_all().await;
-                Ok(void_datum())
-            }
+            Ok(Datum::Bool(unlocked))
         }
+        "pg_advisory_unlock_all" => {
+            locks.unlock_all().await;
+            Ok(void_datum())
+        }
+        _ => Err(SqlError::unsupported(format!("the function {function}"))),
     }
 }
 
