@@ -47,10 +47,7 @@ pub(super) async fn run(
         }
     };
 
-    if single {
-        session.commit().await?;
-    }
-    Ok(RunningStatement::new_completed(tag))
+    session.complete_command(tag, single).await
 }
 
 impl Session {

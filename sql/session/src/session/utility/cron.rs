@@ -29,10 +29,7 @@ pub(super) async fn create_extension(session: &mut Session, sql: &str, single: b
         session.run_utility(&definition).await?;
     }
 
-    if single {
-        session.commit().await?;
-    }
-    Ok(RunningStatement::new_completed(CREATE_EXTENSION_TAG))
+    session.complete_command(CREATE_EXTENSION_TAG, single).await
 }
 
 /// Fails with 42501 unless the user is a superuser, and with P0001 unless `database` is that of `cron.database_name`.

@@ -130,9 +130,6 @@ impl Session {
             self.run_schema_change(SchemaStatement::Define(&text, "COMMENT"), false).await?;
         }
 
-        if single {
-            self.commit().await?;
-        }
-        Ok(RunningStatement::new_completed("CREATE TABLE"))
+        self.complete_command("CREATE TABLE", single).await
     }
 }

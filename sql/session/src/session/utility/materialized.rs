@@ -45,10 +45,7 @@ pub(super) async fn refresh(session: &mut Session, refresh: &Refresh, single: bo
         session.view().check_database_size()?;
     }
     session.refresh_materialized_view(&refresh.name, refresh.concurrently, refresh.with_data).await?;
-    if single {
-        session.commit().await?;
-    }
-    Ok(RunningStatement::new_completed("REFRESH MATERIALIZED VIEW"))
+    session.complete_command("REFRESH MATERIALIZED VIEW", single).await
 }
 
 impl Session {

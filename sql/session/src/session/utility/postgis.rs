@@ -37,10 +37,7 @@ pub(super) async fn create_extension(session: &mut Session, sql: &str, single: b
         result.map_err(SqlError::without_position)?;
     }
 
-    if single {
-        session.commit().await?;
-    }
-    Ok(RunningStatement::new_completed(CREATE_TAG))
+    session.complete_command(CREATE_TAG, single).await
 }
 
 impl Session {

@@ -45,10 +45,7 @@ pub(super) async fn run(session: &mut Session, reindex: &Reindex, single: bool) 
         }
     }
 
-    if single {
-        session.commit().await?;
-    }
-    Ok(RunningStatement::new_completed(COMMAND_TAG))
+    session.complete_command(COMMAND_TAG, single).await
 }
 
 /// Fails with 25001 if a form of REINDEX that commits internally is used inside a transaction block.

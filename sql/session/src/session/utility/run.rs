@@ -140,6 +140,14 @@ impl Session {
         })
     }
 
+    /// Ends a command with its `tag`. `single` means that it is its own transaction, which is then committed.
+    pub(super) async fn complete_command(&mut self, tag: &str, single: bool) -> SqlResult<RunningStatement> {
+        if single {
+            self.commit().await?;
+        }
+        Ok(RunningStatement::new_completed(tag))
+    }
+
     /// After PREPARE in a transaction block, takes the transaction's snapshot and locks the tables that the prepared
     /// statement names. If that fails, the prepared statement is removed.
     async fn lock_tables_after_prepare(&mut self, name: &str) -> SqlResult<()> {

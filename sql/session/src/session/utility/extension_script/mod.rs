@@ -73,10 +73,7 @@ pub(super) async fn run(
         _ => return session.run_schema_change(SchemaStatement::Define(sql, tag), single).await,
     }
 
-    if single {
-        session.commit().await?;
-    }
-    Ok(RunningStatement::new_completed(tag))
+    session.complete_command(tag, single).await
 }
 
 fn notice(message: String) -> SqlError {
