@@ -93,8 +93,9 @@ impl SettingsEditor<'_> {
         if !single {
             // Open the implicit transaction, so that the change is rolled back if a later statement fails.
             self.transaction().get_or_begin_transaction()?;
-        }
-        if set.local && !self.can_set_local(single)? {
+        } else if set.local {
+            let message = "SET LOCAL can only be used in transaction blocks";
+            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
             return Ok(());
         }
 
@@ -113,17 +114,6 @@ impl SettingsEditor<'_> {
                 Ok(())
             }
         }
-    }
-
-    /// Returns whether SET LOCAL can take effect. Outside of a transaction block, raises a warning and returns `false`.
-    fn can_set_local(&mut self, single: bool) -> SqlResult<bool> {
-        if single {
-            let message = "SET LOCAL can only be used in transaction blocks";
-            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-            return Ok(false);
-        }
-        self.transaction().get_or_begin_transaction()?;
-        Ok(true)
     }
 
     /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
