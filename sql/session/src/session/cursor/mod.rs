@@ -17,12 +17,12 @@ use catalog::{
 use executor::forward_only;
 use gateway::thread;
 use pg::{CursorMotion, Fetch};
-use syntax::{Command, DeclareStatement};
+use syntax::DeclareStatement;
 
 use super::{
     RowBatch, Session, Step,
     protocol::output::RowBuffer,
-    query::{RunningQuery, running::ExecutorRowSource},
+    query::{RunningQuery, explain::force_executor_plan, running::ExecutorRowSource},
     state::{
         CommandTag, CursorHoldState, CursorOptions, Portal, PortalState, PreparedStatement, RowSource,
         RunningStatement, StatementOrCursorMetadata, no_cursor_error, parse_tree_bytes,
@@ -50,10 +50,7 @@ impl Session {
         self.state.portals.check_new_name(&cursor.name)?;
 
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
-        let command = match &declare.query {
-            Command::Sql(_, parsed) => Command::Rows(Some(Arc::clone(parsed))),
-            other => other.clone(),
-        };
+        let command = force_executor_plan(&declare.query);
         let mut prepared = self.preparer().analyze_and_plan_command(cursor.query.clone(), command, types)?;
         prepared.memory.source_bytes += parse_tree_bytes(&cursor.query);
         self.preparer().queue_analysis_notices(&prepared, cursor.query_at as u32);

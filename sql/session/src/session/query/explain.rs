@@ -413,7 +413,7 @@ impl Session {
 }
 
 /// Returns the command in a form that is always planned for the executor, never as a key plan (direct key accesses).
-pub(super) fn force_executor_plan(command: &Command) -> Command {
+pub(crate) fn force_executor_plan(command: &Command) -> Command {
     match command {
         Command::Sql(_, parsed) => Command::Rows(Some(Arc::clone(parsed))),
         other => other.clone(),

@@ -8,7 +8,7 @@
 pub(super) mod counted_run;
 pub(super) mod create_as;
 pub(super) mod execute_arguments;
-mod explain;
+pub(super) mod explain;
 mod key_plans;
 mod past_source;
 pub(super) mod query_portal;

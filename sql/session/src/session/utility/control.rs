@@ -1,6 +1,6 @@
 //! Runs the statements that control a session: SHOW, DISCARD, DEALLOCATE, CLOSE, NOTIFY, LISTEN and UNLISTEN.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 use catalog::{
     error::SqlResult,
@@ -11,15 +11,16 @@ use pg::control::{ControlStatement, DiscardTarget};
 
 use crate::{
     field::Field,
+    keyplan::run::Rows,
     session::{
         Session, TransactionAccess,
-        protocol::step::{RowBatch, RowShape},
+        protocol::step::RowShape,
         settings::{
             Settings,
             definitions::{ROLE_SETTING, SESSION_AUTHORIZATION_SETTING},
             descriptions::short_description,
         },
-        state::{CommandTag, RunningStatement, no_statement_error},
+        state::{CommandTag, RunningStatement, completed_statement_with_rows, no_statement_error},
     },
 };
 
@@ -166,8 +167,5 @@ fn completed_with_text_rows(format: &FormatSettings, tag: &str, rows: Vec<Vec<Da
 
     let count = rows.len();
     let datums = rows.into_iter().flatten().collect();
-    let mut running = RunningStatement::with_tag(CommandTag::Fixed(tag.to_owned()));
-    running.ready_batches = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
-    running.row_shape = shape;
-    running
+    completed_statement_with_rows(shape, Rows { count, datums }, CommandTag::Fixed(tag.to_owned()))
 }
