@@ -46,28 +46,21 @@ pub(super) use self::running::{QueryOptions, RunningQuery};
 /// Makes a plan for a query when the plan cache has no suitable one.
 struct SessionPlanMaker<'a> {
     session: &'a mut Session,
-    query_to_plan: &'a CachedQuery,
+    query: &'a CachedQuery,
     settings: &'a PlanSettings,
     /// The query's parameter values in the current execution.
     parameters: &'a [Value],
     /// The transaction's snapshot, if taken. The planner must not use indexes built after it.
     read_ts: Option<Timestamp>,
     /// See [`PlanRequest::missing_indexes`].
-    indexes_invisible_to_reader: &'a [(u64, u32)],
+    missing_indexes: &'a [(u64, u32)],
     /// Whether the snapshot may see several rows with the same unique key ([`PlanRequest::has_dead_rows`]).
-    may_see_duplicate_keys: bool,
+    has_dead_rows: bool,
 }
 
 impl PlanMaker for SessionPlanMaker<'_> {
     fn make_plan(&mut self, parameters: Option<&[Value]>) -> SqlResult<CachedPlan> {
-        let SessionPlanMaker {
-            query_to_plan: query,
-            settings,
-            read_ts,
-            indexes_invisible_to_reader: missing_indexes,
-            may_see_duplicate_keys: has_dead_rows,
-            ..
-        } = *self;
+        let SessionPlanMaker { query, settings, read_ts, missing_indexes, has_dead_rows, .. } = *self;
         // A generic plan has no parameter values. It uses those of this execution for its estimates.
         let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
         let gateway = Arc::clone(&self.session.gateway);
@@ -172,12 +165,12 @@ impl Session {
 
         let mut maker = SessionPlanMaker {
             session: self,
-            query_to_plan: query,
+            query,
             settings,
             parameters,
             read_ts: None,
-            indexes_invisible_to_reader: &[],
-            may_see_duplicate_keys: false,
+            missing_indexes: &[],
+            has_dead_rows: false,
         };
         let mode = options.plan_cache_mode.unwrap_or(parsed_settings.plan_cache_mode);
         let plan = query.plan(parameters, settings, mode, &mut maker)?;
@@ -192,12 +185,7 @@ impl Session {
         };
         let is_snapshot_older = read_ts.is_some() && plan.scanned.iter().any(has_newer_index);
         if has_dead_rows || is_snapshot_older || !missing_indexes.is_empty() {
-            let mut maker = SessionPlanMaker {
-                read_ts,
-                indexes_invisible_to_reader: &missing_indexes,
-                may_see_duplicate_keys: has_dead_rows,
-                ..maker
-            };
+            let mut maker = SessionPlanMaker { read_ts, missing_indexes: &missing_indexes, has_dead_rows, ..maker };
             return maker.make_plan(Some(parameters)).map(Arc::new);
         }
         Ok(plan)
