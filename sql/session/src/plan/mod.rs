@@ -32,9 +32,10 @@ pub use dispatch::StatementPlanner;
 pub use query_statement::{QueryStatement, declared_parameters};
 
 /// How a statement is run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub enum PlanKind {
     /// The empty statement.
+    #[default]
     Empty,
     /// Runs as direct key accesses, bypassing the planner and the executor.
     Key(Arc<KeyPlan>),
@@ -66,7 +67,7 @@ pub enum PlanKind {
 }
 
 /// The execution plan of a client's statement, made for one catalog version and one user.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct StatementPlan {
     /// How the statement runs: as direct key accesses, in the executor, or as a command.
     pub kind: PlanKind,
@@ -121,9 +122,10 @@ impl Analysis {
 }
 
 /// The checks of foreign keys and deferrable constraints that a write statement needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConstraintChecks {
     /// The statement affects no foreign key and no deferrable constraint.
+    #[default]
     No,
     /// The statement inserts rows. At its end, they are checked against foreign keys and deferrable unique constraints.
     NewRows,
@@ -158,20 +160,12 @@ impl ConstraintChecks {
         if needs_checks || table.has_exclusion() { ConstraintChecks::Keys } else { ConstraintChecks::No }
     }
 
-    fn for_insert(table: &TableDescriptor) -> Self {
-        if table.checks_new_rows() { ConstraintChecks::NewRows } else { ConstraintChecks::No }
-    }
-
-    fn for_delete(table: &TableDescriptor) -> Self {
-        if table.family.referrers.is_empty() { ConstraintChecks::No } else { ConstraintChecks::Keys }
-    }
-
     fn for_fast_path_plan(plan: &KeyPlan) -> Self {
         let table = &plan.target().table;
         match plan {
-            KeyPlan::Read(_) => ConstraintChecks::No,
-            KeyPlan::Insert(_) => Self::for_insert(table),
-            KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => Self::for_delete(table),
+            KeyPlan::Insert(_) if table.checks_new_rows() => Self::NewRows,
+            KeyPlan::Modify(ModifyPlan { assignments: None, .. }) if !table.family.referrers.is_empty() => Self::Keys,
+            KeyPlan::Read(_) | KeyPlan::Insert(_) | KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => Self::No,
             KeyPlan::Modify(ModifyPlan { assignments: Some(assignments), .. }) => {
                 Self::for_update(table, &assignments.iter().map(|(at, _)| *at).collect::<Vec<_>>())
             }
@@ -190,18 +184,7 @@ impl ConstraintChecks {
 
 impl StatementPlan {
     pub(crate) fn from_kind(kind: PlanKind) -> Self {
-        StatementPlan {
-            kind,
-            version: 0,
-            actor: SessionRoles::default(),
-            param_types: Vec::new(),
-            fields: None,
-            tables: Vec::new(),
-            writes: false,
-            volatile: false,
-            constraint_checks: ConstraintChecks::No,
-            as_of: None,
-        }
+        StatementPlan { kind, ..StatementPlan::default() }
     }
 
     /// Wraps a key plan (direct key accesses) with the table locks and constraint checks that it needs.
@@ -227,7 +210,7 @@ impl StatementPlan {
             actor: catalog.searched().actor,
             param_types,
             constraint_checks,
-            ..StatementPlan::from_kind(PlanKind::Empty)
+            ..StatementPlan::default()
         }
     }
 
