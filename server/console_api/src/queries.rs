@@ -191,14 +191,11 @@ struct Statement {
 /// author's role, never under the viewer's. A plan can contain the results of those functions, so only the author's
 /// role and superusers may see it.
 pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
-    let StatementKey { role_oid, database_oid, query_id } = read_json(body).await?;
-    let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
-    check_may_see_plans(&viewer, role_oid)?;
-
+    let condition = read_statement_condition(&viewer, body).await?;
     let lookup = format!(
         "SELECT json_build_object('role', rolname, 'database', datname, 'query', query, 'search_path', search_path) \
          FROM flaredb.statements JOIN pg_roles r ON r.oid = role_oid JOIN pg_database d ON d.oid = database_oid \
-         WHERE role_oid::int8 = {role_oid} AND database_oid::int8 = {database_oid} AND query_id::text = '{query_id}'"
+         WHERE {condition}"
     );
     let Statement { role, database, query, search_path } =
         serde_json::from_str(&query_value(&console, &viewer, lookup).await?)
@@ -216,24 +213,22 @@ pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewe
 
 /// `POST /api/recent-plans`: returns the plans by which a statement has run, the latest first.
 pub(super) async fn get_recent_plans(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
-    let StatementKey { role_oid, database_oid, query_id } = read_json(body).await?;
-    let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
-    check_may_see_plans(&viewer, role_oid)?;
-
+    let condition = read_statement_condition(&viewer, body).await?;
     let query = format!(
         "SELECT plan, advice, calls, mean_ms, max_ms, extract(epoch FROM now() - last_call) AS idle_seconds \
-         FROM flaredb.statement_plans \
-         WHERE role_oid::int8 = {role_oid} AND database_oid::int8 = {database_oid} AND query_id::text = '{query_id}' \
-         ORDER BY last_call DESC"
+         FROM flaredb.statement_plans WHERE {condition} ORDER BY last_call DESC"
     );
     query_lists(&console, &viewer, &[("plans", query.as_str())]).await
 }
 
-fn check_may_see_plans(viewer: &LoggedInUser, author: u32) -> Result<(), ApiError> {
+/// Reads a [`StatementKey`], and returns it as a condition of SQL. Fails unless the viewer may see that statement's plans.
+async fn read_statement_condition(viewer: &LoggedInUser, body: Body) -> Result<String, ApiError> {
+    let StatementKey { role_oid: author, database_oid, query_id } = read_json(body).await?;
+    let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
     if role_oid(viewer.sql_node.gateway(), &viewer.identity.user) != Some(author) && !viewer.is_admin() {
         return Err(ApiError::forbidden("only superusers and the statement's own role see its plans"));
     }
-    Ok(())
+    Ok(format!("role_oid::int8 = {author} AND database_oid::int8 = {database_oid} AND query_id::text = '{query_id}'"))
 }
 
 fn check_plannable(statement: &str) -> Result<(), &'static str> {
