@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use catalog::error::{Severity, SqlError, SqlResult, SqlState, sql_error};
+use catalog::error::{Severity, SqlResult, SqlState, sql_error};
 use gateway::config::{ClientAccess, Startup};
 use pg::settings::{SetStatement, parse_bool};
 
@@ -94,8 +94,7 @@ impl SettingsEditor<'_> {
             // Open the implicit transaction, so that the change is rolled back if a later statement fails.
             self.transaction().get_or_begin_transaction()?;
         } else if set.local {
-            let message = "SET LOCAL can only be used in transaction blocks";
-            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "SET LOCAL can only be used in transaction blocks");
             return Ok(());
         }
 
@@ -186,8 +185,7 @@ impl SettingsEditor<'_> {
         let Some(default) = ignored_setting_default(name) else { return };
         let is_default = value == default || parse_bool(value).is_some_and(|on| parse_bool(default) == Some(on));
         if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
-            let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
-            self.outbox.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+            self.outbox.inform(format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase()));
             self.statement.note_irreversible_effect();
         }
     }

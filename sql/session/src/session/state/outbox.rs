@@ -1,6 +1,6 @@
 //! The messages that wait for a session's next response: notices and changed settings.
 
-use catalog::error::SqlError;
+use catalog::error::{Severity, SqlError, SqlState};
 use gateway::backend::Backend;
 
 /// The NoticeResponse and ParameterStatus messages that the client has not been sent yet.
@@ -14,6 +14,16 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
+    /// Adds a WARNING.
+    pub fn warn(&mut self, state: SqlState, message: impl Into<String>) {
+        self.notices.push(SqlError::notice(Severity::Warning, state, message));
+    }
+
+    /// Adds a NOTICE that reports no problem.
+    pub fn inform(&mut self, message: impl Into<String>) {
+        self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+    }
+
     /// Removes and returns the notices that follow the first `earlier` ones.
     pub fn take_notices_after(&mut self, earlier: usize) -> Vec<SqlError> {
         self.notices.split_off(earlier.min(self.notices.len()))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use analyzer::ddl::{Deferral, SetConstraints};
 use catalog::{
     CatalogSnapshot,
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::RelationName,
 };
 use futures::{FutureExt, future::BoxFuture};
@@ -35,7 +35,7 @@ impl Session {
 
         if single {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
-            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, message);
             return Ok(RunningStatement::new_completed("SET CONSTRAINTS"));
         }
         {

@@ -1,6 +1,6 @@
 //! Runs BEGIN, SET TRANSACTION, COMMIT, ROLLBACK and the statements about savepoints.
 
-use catalog::error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error};
+use catalog::error::{SqlError, SqlResult, SqlState, sql_bail, sql_error};
 use gateway::backend::Backend;
 use pg::{
     control::{ControlStatement, TransactionControl},
@@ -61,8 +61,7 @@ impl Session {
                 let command = if commit { "COMMIT" } else { "ROLLBACK" };
                 sql_bail!(NO_ACTIVE_SQL_TRANSACTION, "{command} AND CHAIN can only be used in transaction blocks");
             }
-            let message = "there is no transaction in progress";
-            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
         }
 
         // COMMIT of a failed transaction rolls it back.
@@ -157,8 +156,7 @@ impl TransactionAccess<'_> {
     /// Runs BEGIN. Inside a transaction block it only warns and applies `modes`.
     fn run_begin(&mut self, modes: &TransactionModes) -> SqlResult<()> {
         if self.transaction.status() == TransactionStatus::InTransaction {
-            let message = "there is already a transaction in progress";
-            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.warn(SqlState::ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress");
         }
 
         // An implicit transaction that is already open becomes the block.
@@ -231,8 +229,7 @@ fn set_transaction_characteristics(
         return editor.transaction().set_modes(modes);
     }
 
-    let message = "SET TRANSACTION can only be used in transaction blocks";
-    editor.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+    editor.outbox.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "SET TRANSACTION can only be used in transaction blocks");
     Ok(())
 }
 

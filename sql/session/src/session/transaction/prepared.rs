@@ -7,7 +7,7 @@ use catalog::{
     access::denied,
     changes::CatalogChanges,
     descriptor::TEMPORARY,
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     store::{
         prepared::{PreparedRecord, SERIALIZABLE_LOCK},
         temporary_storage::is_temporary_storage,
@@ -81,8 +81,7 @@ impl Session {
     pub(super) async fn prepare_transaction(&mut self, gid: &str) -> SqlResult<&'static str> {
         let status = self.state.transaction.status();
         if status == TransactionStatus::Idle {
-            let message = "there is no transaction in progress";
-            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            self.outbox.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
             if !in_implicit_block(&self.backend) {
                 return Ok("ROLLBACK");
             }

@@ -10,7 +10,7 @@ use analyzer::ddl::{
 use catalog::{
     CatalogSnapshot,
     access::{Class, roles},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState},
     name::quoted,
 };
 use ddl::{
@@ -138,11 +138,7 @@ pub(crate) async fn apply_access_control_change(
         AccessChange::Owner { class, name, if_exists, to } => {
             match grant::resolve(&catalog, *class, name, &session_snapshot) {
                 Err(error) if *if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
-                    access.outbox.notices.push(SqlError::notice(
-                        Severity::Notice,
-                        SqlState::SUCCESS,
-                        format!("{}, skipping", error.message),
-                    ));
+                    access.outbox.inform(format!("{}, skipping", error.message));
                 }
                 objects => {
                     for object in objects? {

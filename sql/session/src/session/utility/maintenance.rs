@@ -9,7 +9,7 @@ use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     access::{Class, Securable},
     annotation::{AnnotationKind, WHOLE},
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     table_locks::Mode,
     types::FormatSettings,
 };
@@ -61,7 +61,7 @@ pub(super) async fn run(session: &mut Session, statement: &Maintenance, single: 
         let (schema, name) = &target.table;
         if catalog.resolve(schema.as_deref(), name).is_ok_and(|table| table.family.partitioned_by.is_some()) {
             let message = format!("VACUUM ONLY of partitioned table \"{name}\" has no effect");
-            session.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+            session.outbox.warn(SqlState::WARNING, message);
         }
     }
 
@@ -201,8 +201,7 @@ impl Session {
                 return if is_named { Err(error) } else { Ok(false) };
             }
             if catalog.check_owner(&Securable::database(&self.backend.database)).is_err() {
-                let message = format!("permission denied to {verb} \"{name}\", skipping it");
-                self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                self.outbox.warn(SqlState::WARNING, format!("permission denied to {verb} \"{name}\", skipping it"));
                 return Ok(false);
             }
         }
@@ -242,8 +241,7 @@ impl Session {
         };
         if let Some((state, reason)) = skip_reason {
             if is_named {
-                let message = format!("skipping {verb} of \"{name}\" --- {reason}");
-                self.outbox.notices.push(SqlError::notice(Severity::Warning, state, message));
+                self.outbox.warn(state, format!("skipping {verb} of \"{name}\" --- {reason}"));
             }
             return Ok(false);
         }
@@ -397,6 +395,6 @@ fn warn_if_system_table_denied(
         || (!is_shared && catalog.check_owner(&Securable::database(&backend.database)).is_ok());
     if !is_allowed && schema_of_relation(catalog, name).as_deref() == Some(PG_CATALOG) {
         let message = format!("permission denied to {} \"{}\", skipping it", statement.tag.to_lowercase(), name.1);
-        outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+        outbox.warn(SqlState::WARNING, message);
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table,
     access::Securable,
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlResult, SqlState, sql_bail, sql_error},
     types::FormatSettings,
 };
 use ddl::table::{create_table, split_keys};
@@ -73,7 +73,7 @@ impl Session {
             let keys = eval_split_keys(&self.gateway, &self.state.settings.format, &mut self.outbox, &table, split)?;
             if let Err(error) = self.split_at_keys(keys).await {
                 let message = format!("the table was created and its regions were not split: {}", error.message);
-                self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                self.outbox.warn(SqlState::WARNING, message);
             }
         }
         Ok(created)
@@ -91,8 +91,7 @@ fn with_constant_eval_env<T>(gateway: &Gateway, format: &FormatSettings, with: i
 }
 
 fn skip_missing_relation(outbox: &mut Outbox, name: &str) -> Option<Table> {
-    let message = format!("relation \"{name}\" does not exist, skipping");
-    outbox.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+    outbox.inform(format!("relation \"{name}\" does not exist, skipping"));
     None
 }
 
@@ -140,7 +139,7 @@ fn eval_split_keys(
     let boundaries =
         with_constant_eval_env(gateway, format, |env| split_keys::keys(table, index.as_deref(), &split.borders, env))?;
     if let Some(remark) = boundaries.remark {
-        outbox.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
+        outbox.inform(remark);
     }
     Ok(boundaries.keys)
 }

@@ -263,8 +263,7 @@ fn indexes_to_rebuild(
                 check_not_in_block(single, if is_index { "INDEX" } else { "TABLE" })?;
             } else if table.relation_names().count() == 1 {
                 let what = if statement.concurrently { "that can be reindexed concurrently" } else { "to reindex" };
-                let message = format!("table \"{}\" has no indexes {what}", table.name);
-                access.outbox.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+                access.outbox.inform(format!("table \"{}\" has no indexes {what}", table.name));
             }
 
             // A partitioned index or table stands for those of all its partitions.
@@ -281,11 +280,7 @@ fn indexes_to_rebuild(
             check_container(&catalog.securable_schema(name)?)?;
             if statement.concurrently && name == "pg_catalog" {
                 let message = "cannot reindex system catalogs concurrently, skipping all";
-                access.outbox.notices.push(SqlError::notice(
-                    Severity::Warning,
-                    SqlState::FEATURE_NOT_SUPPORTED,
-                    message,
-                ));
+                access.outbox.warn(SqlState::FEATURE_NOT_SUPPORTED, message);
             }
             Ok(catalog.tables_in_schema(name).into_iter().filter(is_visible).map(with_all_indexes).collect())
         }

@@ -43,11 +43,6 @@ pub(super) async fn run(
     SubscriptionCommand { session, statement, is_autocommit: single }.run().await
 }
 
-fn notice(severity: Severity, message: impl Into<String>) -> SqlError {
-    let sqlstate = if severity == Severity::Warning { SqlState::WARNING } else { SqlState::SUCCESS };
-    SqlError::notice(severity, sqlstate, message)
-}
-
 /// Returns the ids of the local tables that have the names of published ones. Fails with 42P01 or 42809.
 fn resolve_local_table_ids(catalog: &CatalogSnapshot, names: &[(String, String)]) -> SqlResult<Vec<u32>> {
     let id = |(schema, name): &(String, String)| {
@@ -86,7 +81,7 @@ impl SubscriptionCommand<'_> {
             (Err(error), SubscriptionAction::Drop { if_exists: true })
                 if error.sqlstate == SqlState::UNDEFINED_OBJECT =>
             {
-                self.session.outbox.notices.push(notice(Severity::Notice, format!("{}, skipping", error.message)));
+                self.session.outbox.inform(format!("{}, skipping", error.message));
                 return Ok(RunningStatement::new_completed(statement.tag()));
             }
             (object, _) => object?,
@@ -105,7 +100,8 @@ impl SubscriptionCommand<'_> {
         if matches!(statement.action, SubscriptionAction::Create { .. }) {
             let hint = "To initiate replication, you must manually create the replication slot, enable the subscription, \
                         and refresh the subscription.";
-            let warning = notice(Severity::Warning, "subscription was created, but is not connected");
+            let message = "subscription was created, but is not connected";
+            let warning = SqlError::notice(Severity::Warning, SqlState::WARNING, message);
             self.session.outbox.notices.push(warning.with_hint(hint));
         }
         Ok(completed)
@@ -157,7 +153,7 @@ impl SubscriptionCommand<'_> {
         let publisher = guard.run(connecting).await?;
 
         if let Some(warning) = publisher.connection.plain_text_warning() {
-            self.session.outbox.notices.push(notice(Severity::Warning, warning));
+            self.session.outbox.warn(SqlState::WARNING, warning);
         }
         Ok(publisher)
     }
@@ -174,7 +170,7 @@ impl SubscriptionCommand<'_> {
         if !missing.is_empty() && !matches!(self.statement.action, SubscriptionAction::Refresh(_)) {
             let (noun, verb) = if missing.len() == 1 { ("publication", "does") } else { ("publications", "do") };
             let message = format!("{noun} \"{}\" {verb} not exist on the publisher", missing.join("\", \""));
-            self.session.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
+            self.session.outbox.warn(SqlState::UNDEFINED_OBJECT, message);
         }
 
         let names = guard.run(publisher.tables(&subscription.publications)).await?;
@@ -183,8 +179,7 @@ impl SubscriptionCommand<'_> {
         let slot = subscription.slot_name.as_deref().filter(|_| creates_slot);
         if let Some(slot) = slot {
             guard.run(publisher.create_slot(slot)).await?;
-            let message = format!("created replication slot \"{slot}\" on publisher");
-            self.session.outbox.notices.push(notice(Severity::Notice, message));
+            self.session.outbox.inform(format!("created replication slot \"{slot}\" on publisher"));
         }
 
         let result = self
@@ -198,7 +193,7 @@ impl SubscriptionCommand<'_> {
             && let Err(error) = guard.run(publisher.drop_slot(slot)).await
         {
             let message = format!("replication slot \"{slot}\" is left on the publisher: {}", error.message);
-            self.session.outbox.notices.push(notice(Severity::Warning, message));
+            self.session.outbox.warn(SqlState::WARNING, message);
         }
         result
     }
@@ -233,8 +228,7 @@ impl SubscriptionCommand<'_> {
         };
         let result = match guard.run(Box::pin(dropped)).await {
             Ok(()) => {
-                let message = format!("dropped replication slot \"{slot}\" on publisher");
-                self.session.outbox.notices.push(notice(Severity::Notice, message));
+                self.session.outbox.inform(format!("dropped replication slot \"{slot}\" on publisher"));
                 self.session
                     .run_schema_change(SchemaStatement::Subscription(self.statement, None), self.is_autocommit)
                     .await

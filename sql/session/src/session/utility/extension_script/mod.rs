@@ -10,7 +10,7 @@ use catalog::{
     Address, CatalogSnapshot,
     access::{Securable, denied},
     dependency,
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::PG_CATALOG,
     role::{POSTGRES_OID, acl},
     snapshot::extension_files::{ControlFile, Package, Script},
@@ -74,10 +74,6 @@ pub(super) async fn run(
     }
 
     session.complete_command(tag, single).await
-}
-
-fn notice(message: String) -> SqlError {
-    SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
 }
 
 fn target_version<'a>(control: &'a ControlFile, named: Option<&'a str>) -> SqlResult<&'a str> {
@@ -236,7 +232,7 @@ impl Session {
                     .with_hint("Use CREATE EXTENSION ... CASCADE to install required extensions too."));
             }
 
-            self.outbox.notices.push(notice(format!("installing required extension \"{required}\"")));
+            self.outbox.inform(format!("installing required extension \"{required}\""));
             check_no_cycle(&catalog, &create.name, required)?;
             let clause = create.schema.as_ref().map(|schema| format!("SCHEMA {}", quoted(schema))).unwrap_or_default();
             self.run_utility(&format!("CREATE EXTENSION {} {clause} CASCADE", quoted(required))).await?;
@@ -256,7 +252,7 @@ impl Session {
         let old = object.script_extension().map_or("", |extension| extension.version.as_str());
         let new = target_version(&package.control, version)?;
         if old == new {
-            self.outbox.notices.push(notice(format!("version \"{new}\" of extension \"{name}\" is already installed")));
+            self.outbox.inform(format!("version \"{new}\" of extension \"{name}\" is already installed"));
             return Ok(());
         }
 
