@@ -40,7 +40,6 @@ pub use slots::SlotClaim;
 pub const SQL_LOG: &str = "sql_log";
 
 /// The shared state of a session, accessible to other sessions and to the functions that its statements call.
-#[derive(Debug)]
 pub struct Backend {
     /// The session's equivalent of a PostgreSQL process id; never 0.
     pub pid: u32,

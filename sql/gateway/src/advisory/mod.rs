@@ -25,7 +25,7 @@
 pub mod holders;
 pub mod name;
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use catalog::{
@@ -454,12 +454,6 @@ impl Drop for AcquireGuard<'_> {
         if unwanted {
             self.advisory.release_in_background(vec![self.name]);
         }
-    }
-}
-
-impl fmt::Debug for SessionAdvisoryLocks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Advisory")
     }
 }
 

@@ -19,17 +19,8 @@ use crate::xids::{RunningXid, SnapshotRequest, XID_BEING_ASSIGNED, XidSnapshot};
 /// Bytes of a statement's text that other sessions can see: PostgreSQL's `track_activity_query_size`.
 const MAX_QUERY_BYTES: usize = 1024;
 
-/// A read-only transaction that keeps an exported snapshot from garbage collection.
-struct ExportedSnapshot(kv::Txn);
-
-impl std::fmt::Debug for ExportedSnapshot {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "ExportedSnapshot({})", self.0.start_ts())
-    }
-}
-
 /// A session's data for `pg_stat_activity`. Times are microseconds since 1970 UTC.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Activity {
     pub(super) state: SessionState,
     query: Vec<u8>,
@@ -38,8 +29,9 @@ pub(super) struct Activity {
     pub(super) query_started_us: u64,
     state_changed_us: u64,
     application_name: String,
-    /// The snapshot of a slot that the session's last command has created.
-    exported_snapshot: Option<ExportedSnapshot>,
+    /// The snapshot of a slot that the session's last command has created. The read-only transaction keeps it from
+    /// garbage collection.
+    exported_snapshot: Option<kv::Txn>,
     transaction: Option<TransactionActivity>,
     /// The id of the open transaction, which SQL functions such as `pg_current_xact_id()` show.
     pub(super) xid: Option<Arc<RunningXid>>,
@@ -77,7 +69,7 @@ struct TransactionActivity {
 impl Backend {
     /// Lets other sessions import the snapshot of the read-only transaction `snapshot`, instead of an earlier one.
     pub fn set_exported_snapshot(&self, snapshot: Option<kv::Txn>) {
-        self.activity.lock().exported_snapshot = snapshot.map(ExportedSnapshot);
+        self.activity.lock().exported_snapshot = snapshot;
     }
 
     /// Sets the name that `pg_stat_activity` shows. It does not change the session's setting.
@@ -228,7 +220,7 @@ impl Backend {
             client_address: self.client.address.clone(),
             is_walsender: self.client.is_replication,
             is_subscription_worker: self.client.is_subscription_worker,
-            exported_snapshot: activity.exported_snapshot.as_ref().map_or(0, |snapshot| snapshot.0.start_ts().0),
+            exported_snapshot: activity.exported_snapshot.as_ref().map_or(0, |snapshot| snapshot.start_ts().0),
             started_us: self.started_us,
             state: activity.state as i32,
             query: Bytes::copy_from_slice(&activity.query),

@@ -33,7 +33,7 @@ use crate::{
 const NUMBER_BITS: u32 = 21;
 
 /// The registry of the sessions on one gateway (the SQL layer of a node), by process id.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Backends {
     next_pid: AtomicU32,
     by_pid: Mutex<BTreeMap<u32, Arc<Backend>>>,

@@ -17,7 +17,6 @@ pub(super) struct SlotActivity {
 }
 
 /// Lists a replication slot in its session's status until it is dropped.
-#[derive(Debug)]
 pub struct SlotClaim {
     backend: Arc<Backend>,
     name: String,

@@ -17,7 +17,6 @@ mod speculation;
 
 use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},
-    fmt,
     num::NonZeroUsize,
     sync::{
         Arc,
@@ -213,12 +212,6 @@ impl SessionValues {
         let (cached_sequence, _, values) = self.prefetched.get_mut(&sequence.id)?;
         let is_current = cached_sequence.value_id == sequence.value_id && cached_sequence.options == sequence.options;
         is_current.then_some(values)
-    }
-}
-
-impl fmt::Debug for Sequences {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sequences")
     }
 }
 

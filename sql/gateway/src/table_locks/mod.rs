@@ -50,7 +50,7 @@ pub(crate) mod prepared;
 mod strong;
 mod weak;
 
-use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use catalog::{
@@ -219,12 +219,6 @@ impl State {
     fn next_change_seq(&mut self) -> u64 {
         self.change_seq += 1;
         self.change_seq
-    }
-}
-
-impl fmt::Debug for TableLocks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TableLocks")
     }
 }
 

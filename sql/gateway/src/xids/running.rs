@@ -1,6 +1,6 @@
 //! A transaction's id from its assignment to the transaction's end, which the gateway's log learns on every path.
 
-use std::{fmt, pin::pin, sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use catalog::{LeasedCatalog, error::SqlResult};
 use futures::{
@@ -68,12 +68,6 @@ pub struct RunningXid {
     xids: Arc<Xids>,
     catalog: Arc<LeasedCatalog>,
     config: GatewayConfig,
-}
-
-impl fmt::Debug for RunningXid {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "RunningXid({})", self.xid)
-    }
 }
 
 impl Gateway {
