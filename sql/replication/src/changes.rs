@@ -2,7 +2,7 @@
 //! logic, without I/O.
 //!
 //! ```text
-//!   kv::Change ── writes ──► Write ── the caller sorts by sequence number ──► Assembler ──► Event
+//!   kv::Change ── writes ──► RowWrite ── the caller sorts by sequence number ──► Assembler ──► Event
 //! ```
 //!
 //! The writer has numbered its changes so that a subscriber with unique indexes can apply them one by one
@@ -11,24 +11,11 @@
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult},
-    store::decoding_notes::{self, Note},
+    store::decoding_notes::{self, Note, RowWrite},
 };
 use kv::mvcc::history;
 use pg::Operation;
 use table::toast::has_pointers;
-
-/// One write of a row, or a note.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Write {
-    /// The position of the write in its transaction.
-    pub sequence: u64,
-    /// The key of the row or the note.
-    pub key: Bytes,
-    /// The row's value before the write; `None` for an insert.
-    pub old: Option<Bytes>,
-    /// The row's value after the write, or the encoded note; `None` for a delete.
-    pub new: Option<Bytes>,
-}
 
 /// An INSERT, UPDATE or DELETE of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,15 +65,16 @@ pub enum Event {
 
 /// Returns the recorded writes that led to a committed version of a row or a note. There are none if the row was
 /// written before its table was published. `change` must have its old value. Fails with XX001 if it is corrupt.
-pub fn writes(change: &kv::Change) -> SqlResult<Vec<Write>> {
+/// A note becomes a write whose new value is the encoded note.
+pub fn writes(change: &kv::Change) -> SqlResult<Vec<RowWrite>> {
     let key = &change.key;
     let is_note = decoding_notes::is_note(&change.key);
     let mut entries = history::decode(key, &change.history, change.value.as_ref()).map_err(corrupt)?;
     if is_note {
         let Some(history::Entry { sequence, value: Some(note), .. }) = entries.pop() else { return Ok(Vec::new()) };
         return Ok(match decoding_notes::rows_in(&note)? {
-            Some(rows) => rows.into_iter().map(write_of).collect(),
-            None => vec![Write { sequence, key: key.clone(), old: None, new: Some(note) }],
+            Some(rows) => rows,
+            None => vec![RowWrite { sequence, key: key.clone(), old: None, new: Some(note) }],
         });
     }
 
@@ -95,14 +83,10 @@ pub fn writes(change: &kv::Change) -> SqlResult<Vec<Write>> {
     for entry in entries {
         let old = std::mem::replace(&mut previous, entry.value.clone());
         if old.is_some() || entry.value.is_some() {
-            writes.push(Write { sequence: entry.sequence, key: key.clone(), old, new: entry.value });
+            writes.push(RowWrite { sequence: entry.sequence, key: key.clone(), old, new: entry.value });
         }
     }
     Ok(writes)
-}
-
-fn write_of(row: decoding_notes::RowWrite) -> Write {
-    Write { sequence: row.sequence, key: row.key, old: row.old, new: row.new }
 }
 
 fn corrupt(error: kv::mvcc::MvccError) -> SqlError {
@@ -120,8 +104,8 @@ pub struct Assembler {
 impl Assembler {
     /// Takes the transaction's next write, and appends up to two events to `events`. Fails with XX001 for a corrupt
     /// note.
-    pub fn push(&mut self, write: Write, events: &mut Vec<Event>) -> SqlResult<()> {
-        let Write { sequence, key, old, new } = write;
+    pub fn push(&mut self, write: RowWrite, events: &mut Vec<Event>) -> SqlResult<()> {
+        let RowWrite { sequence, key, old, new } = write;
         if decoding_notes::is_note(&key) {
             self.finish(events);
             events.push(match Note::decode(&new.unwrap_or_default())? {

@@ -11,11 +11,12 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use catalog::error::{SqlError, SqlResult};
+use catalog::{
+    error::{SqlError, SqlResult},
+    store::decoding_notes::RowWrite,
+};
 use proto::Timestamp;
 use table::spill::{Sorter, SpillSpace};
-
-use crate::changes::Write;
 
 /// The most transactions whose writes are counted in memory. More are counted in several records each.
 const MAX_COUNTS: usize = 1 << 14;
@@ -50,7 +51,7 @@ pub(crate) struct SortedWrite {
     pub commit: CommitId,
     /// The number of the transaction's writes that are still to be read, including this one.
     pub remaining: u64,
-    pub write: Write,
+    pub write: RowWrite,
 }
 
 /// Takes writes in any order, and returns them by transaction and sequence number.
@@ -71,7 +72,7 @@ impl WriteSorter {
     }
 
     /// Adds writes of one transaction. Fails with 53100 if the disk is full.
-    pub fn push(&mut self, commit: CommitId, writes: &[Write]) -> SqlResult<()> {
+    pub fn push(&mut self, commit: CommitId, writes: &[RowWrite]) -> SqlResult<()> {
         if writes.is_empty() {
             return Ok(());
         }
@@ -120,7 +121,7 @@ impl WriteSorter {
             let key = shared(key);
             let old = old.map(&mut shared);
             let new = new.map(&mut shared);
-            let write = Write { sequence: u64::from_be_bytes(*sequence), key, old, new };
+            let write = RowWrite { sequence: u64::from_be_bytes(*sequence), key, old, new };
 
             let remaining = self.remaining;
             self.remaining = remaining.checked_sub(1).ok_or_else(damaged)?;
@@ -171,7 +172,7 @@ mod tests {
             let (mut sorter, mut expected) = (WriteSorter::new(&SpillSpace::in_memory(memory)), Vec::new());
             for (at, (commit_ts, start_ts, old, new)) in rows.into_iter().enumerate() {
                 let (old, new) = (old.map(Bytes::from), new.map(Bytes::from));
-                let write = Write { sequence: 1000 - at as u64, key: Bytes::from_static(b"k"), old, new };
+                let write = RowWrite { sequence: 1000 - at as u64, key: Bytes::from_static(b"k"), old, new };
                 sorter.push(commit(commit_ts, start_ts), std::slice::from_ref(&write)).unwrap();
                 expected.push((commit(commit_ts, start_ts), write));
             }
@@ -189,7 +190,7 @@ mod tests {
     fn counts_of_one_transaction_add_up() {
         let mut sorter = WriteSorter::new(&SpillSpace::in_memory(1 << 24));
         for (sequence, commit_ts) in (0..).zip((0..=MAX_COUNTS as u64).chain([0])) {
-            let write = Write { sequence, key: Bytes::new(), old: None, new: None };
+            let write = RowWrite { sequence, key: Bytes::new(), old: None, new: None };
             sorter.push(commit(commit_ts, 0), &[write]).unwrap();
         }
         assert_eq!([(); 3].map(|()| sorter.read().unwrap().unwrap().remaining), [2, 1, 1]);

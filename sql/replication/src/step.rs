@@ -15,7 +15,8 @@ use catalog::{
     error::SqlResult,
     shared_map::SharedMap,
     store::{
-        self, decoding_notes,
+        self,
+        decoding_notes::{self, RowWrite},
         past::{self, CatalogDiff},
     },
 };
@@ -28,7 +29,7 @@ use proto::{
 use table::spill::SpillSpace;
 
 use crate::{
-    changes::{self, Write},
+    changes,
     lsn::last_ts_before_ms,
     relation::publications_named,
     sorted_writes::{CommitId, WriteSorter},
@@ -245,7 +246,7 @@ impl DecodingStep {
 
         let commit = CommitId::of(change);
         let writes = changes::writes(change)?;
-        if let [Write { sequence: decoding_notes::BEFORE_ALL, new: Some(note), .. }] = &writes[..] {
+        if let [RowWrite { sequence: decoding_notes::BEFORE_ALL, new: Some(note), .. }] = &writes[..] {
             for storage_id in decoding_notes::unpublished_in(note)? {
                 self.late_commits.entry(storage_id).or_default().insert(commit);
             }
