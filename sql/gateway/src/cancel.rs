@@ -11,6 +11,7 @@ use std::{
 
 use catalog::error::{SqlError, SqlResult, SqlState, sql_error};
 use futures::{
+    FutureExt,
     channel::oneshot,
     future::{Either, select},
 };
@@ -46,6 +47,11 @@ impl StatementGuard {
         F: Future<Output = SqlResult<T>>,
     {
         self.run_after_memory_wait(self.cancel.memory().is_due(0).then(|| self.await_memory(0)), work)
+    }
+
+    /// Waits for `pause`. Fails as [`StatementGuard::run`] does.
+    pub fn sleep(&self, pause: Duration) -> impl Future<Output = SqlResult<()>> + use<> {
+        self.run(self.clock.sleep(pause).map(Ok))
     }
 
     /// Awaits an answer of the cluster. Fails on a cancel, a timeout or termination, but only while it has to wait.

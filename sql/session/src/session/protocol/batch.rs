@@ -7,7 +7,7 @@
 //!        └── 40001 ───┘
 //! ```
 
-use std::{collections::VecDeque, sync::Arc};
+use std::collections::VecDeque;
 
 use catalog::error::SqlResult;
 use futures::future::BoxFuture;
@@ -115,13 +115,7 @@ impl Batch {
                         session.abort_implicit_transaction();
                         session.roll_back_for_retry(&mark);
 
-                        let clock = Arc::clone(&session.gateway.config().clock);
-                        let pause = RETRY_BACKOFF.pause_after(self.retry_count);
-                        let backoff = session.guard().run(async {
-                            clock.sleep(pause).await;
-                            Ok(())
-                        });
-                        match backoff.await {
+                        match session.guard().sleep(RETRY_BACKOFF.pause_after(self.retry_count)).await {
                             Ok(()) => self.rewind_to_first_statement(),
                             Err(error) => self.retry_stage = BatchRetryStage::Ended(Err(error)),
                         }

@@ -70,14 +70,7 @@ impl Session {
             }
 
             self.gateway.count_retry();
-            let clock = Arc::clone(&self.gateway.config().clock);
-            let pause = backoff.next_pause();
-            self.guard()
-                .run(async {
-                    clock.sleep(pause).await;
-                    Ok(())
-                })
-                .await?;
+            self.guard().sleep(backoff.next_pause()).await?;
         }
     }
 

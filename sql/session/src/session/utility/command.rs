@@ -193,13 +193,7 @@ impl Session {
     pub(crate) async fn roll_back_and_back_off(&mut self, mark: &Mark) -> SqlResult<()> {
         self.gateway.count_retry();
         self.roll_back_for_retry(mark);
-
-        let clock = Arc::clone(&self.gateway.config().clock);
-        let pause = async {
-            clock.sleep(std::time::Duration::from_millis(10)).await;
-            Ok(())
-        };
-        self.guard().run(pause).await
+        self.guard().sleep(std::time::Duration::from_millis(10)).await
     }
 
     /// Runs DDL in the open transaction without committing, and returns its command tag. Repeats it if another
