@@ -4,7 +4,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use catalog::error::{SqlError, SqlResult, sql_error};
+use catalog::{
+    error::{SqlError, SqlResult, sql_error},
+    types::values::EPOCH_US,
+};
 use pg::Operation;
 use pg_walstream::{ColumnData, ColumnInfo, LogicalReplicationMessage, LogicalReplicationParser, TupleData};
 
@@ -15,8 +18,6 @@ use crate::Lsn;
 const MAX_BYTES: usize = 4 << 20;
 /// The memory that a change or a transaction takes besides its message and its values, in bytes.
 const ITEM_BYTES: usize = 96;
-/// The protocol's epoch, 2000-01-01, in microseconds since 1970.
-const EPOCH_US: i64 = 946_684_800_000_000;
 /// The flag of a Truncate message that stands for RESTART IDENTITY.
 const RESTART_IDENTITY: u8 = 2;
 

@@ -118,17 +118,10 @@ pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
         }
     };
 
-    if let Some(index) = plan.index() {
-        return by_index::spans(&selection.access, index.form(), env).map(Some);
-    }
-
-    let spans = match &selection.access {
-        Access::Points(points) => Spans::Points(point_lookup_keys(points, codec, env)?),
-        Access::Range { prefix, low, high } => {
-            let form = KeyForm::primary(&plan.target().table);
-            let range = index_scan_range(prefix, low.as_ref(), high.as_ref(), &form, env)?;
-            Spans::Ranges(range.into_iter().collect())
-        }
+    let spans = match (plan.index(), &selection.access) {
+        (Some(index), access) => by_index::spans(access, index.form(), env)?,
+        (None, Access::Points(points)) => Spans::Points(point_lookup_keys(points, codec, env)?),
+        (None, range) => by_index::spans(range, &KeyForm::primary(&plan.target().table), env)?,
     };
     Ok(Some(spans))
 }

@@ -151,14 +151,13 @@ impl Session {
             StoredForm::Values | StoredForm::Untyped(_) => Ok(value.clone()),
         };
 
-        let mut running = self.start_query(query, parameters, QueryOptions::default())?;
-        running.fetch_rows(self, |executor, runtime| {
+        self.run_query(query, parameters, QueryOptions::default(), |executor, runtime| {
             let row = executor.row().zip(columns).zip(query.column_types.iter()).map(stored_value);
             let row = row.collect::<SqlResult<Vec<_>>>()?;
             // The conversion has worked with today's types.
             runtime.activate();
             rows.push(&row).map(|()| true)
         })?;
-        running.finish(self).map(drop)
+        Ok(())
     }
 }

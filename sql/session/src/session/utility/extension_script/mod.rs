@@ -357,9 +357,7 @@ impl Session {
             }
 
             for query in prepared.plan.queries() {
-                let mut running = self.start_query(query, Vec::new(), QueryOptions::default())?;
-                running.fetch_rows(self, |_, _| Ok(true))?;
-                running.finish(self)?;
+                self.run_query(query, Vec::new(), QueryOptions::default(), |_, _| Ok(true))?;
             }
             return Ok(());
         }

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use ::replication::{Lsn, Output};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::values::EPOCH_US,
+};
 use kv::Instant;
 
 use crate::session::walsender::slots::SenderProgress;
 
-/// The time from 1970 to 2000, from which the protocol counts, in microseconds.
-const POSTGRES_EPOCH_US: i64 = 946_684_800_000_000;
 /// The least time between two keepalives that only announce a new position.
 const MIN_KEEPALIVE_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest time without a keepalive. It tells a client that the sender is alive while a large transaction is read.
@@ -43,7 +44,7 @@ pub enum StreamMessage {
 impl StreamMessage {
     /// Appends the message to `out`. `now_us` is the time of sending, in microseconds since 1970.
     pub fn encode(&self, now_us: u64, out: &mut BytesMut) {
-        let time = (now_us as i64).saturating_sub(POSTGRES_EPOCH_US);
+        let time = (now_us as i64).saturating_sub(EPOCH_US);
         match self {
             StreamMessage::Data { lsn, data } => {
                 out.put_u8(b'w');
@@ -156,7 +157,7 @@ impl StreamState {
                 progress.written = Lsn(written);
                 progress.applied = Lsn(applied);
                 progress.flushed = progress.flushed.max(flushed);
-                progress.reply_us = u64::try_from((time as i64).saturating_add(POSTGRES_EPOCH_US)).unwrap_or(0);
+                progress.reply_us = u64::try_from((time as i64).saturating_add(EPOCH_US)).unwrap_or(0);
             }
             // Hot standby feedback concerns only physical replication.
             b'h' => {}
