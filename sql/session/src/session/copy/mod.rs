@@ -67,10 +67,6 @@ const BATCH_BYTES: usize = 16 << 20;
 const STATEMENT_TEXT_SHOWN_TO_WAITERS: &str = "COPY FROM STDIN";
 
 impl CopyOut {
-    pub(super) fn row_count(&self) -> u64 {
-        self.row_count
-    }
-
     /// Writes a batch, or for `None` the end of the data. Returns the messages that are complete.
     fn encode_batch(&mut self, batch: Option<&RowBatch>) -> SqlResult<Option<CopyMessages>> {
         self.row_count += batch.map_or(0, |batch| batch.len() as u64);

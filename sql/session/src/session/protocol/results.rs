@@ -136,7 +136,7 @@ impl Session {
                 RowSource::CopyOut(copy) => {
                     let step = copy.next_step(self).await?;
                     if step.is_none() {
-                        running.tag = CommandTag::Fixed(format!("COPY {}", copy.row_count()));
+                        running.tag = CommandTag::Fixed(format!("COPY {}", copy.row_count));
                         running.row_source = RowSource::Nothing;
                     }
                     return Ok(step);

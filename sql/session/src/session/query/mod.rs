@@ -343,11 +343,6 @@ impl Session {
 }
 
 impl RunningQuery {
-    /// Returns the query's view of the tables.
-    pub(super) fn reader(&self) -> &Reader {
-        &self.reader
-    }
-
     /// Takes the query's snapshot now, instead of lazily at its first read.
     pub(super) fn pin_snapshot(&self, session: &Session) -> SqlResult<()> {
         Ok(session.guard().block_on(self.reader.main().read_ts())?.map(drop)?)

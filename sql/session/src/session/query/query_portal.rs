@@ -57,12 +57,7 @@ impl ExecutorRowSource {
     ) -> Self {
         let plan = Arc::clone(running.executor.plan());
         let rows = CursorRows::of_cursor(scroll, query.statement(), &mut running.executor, space);
-        ExecutorRowSource {
-            query,
-            rows,
-            scan: Some(Box::new((plan, running.reader().clone()))),
-            running: Some(running),
-        }
+        ExecutorRowSource { query, rows, scan: Some(Box::new((plan, running.reader.clone()))), running: Some(running) }
     }
 
     /// Returns whether no row is left to fetch.

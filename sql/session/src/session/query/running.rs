@@ -48,6 +48,7 @@ pub(crate) struct QueryOptions {
 pub struct RunningQuery {
     pub query: Arc<CachedQuery>,
     pub executor: Executor,
+    /// The query's view of the tables.
     pub(super) reader: Reader,
     /// The catalog at the query's start, if the query scans a system table.
     pub(super) initial_catalog: Option<Arc<CatalogSnapshot>>,
