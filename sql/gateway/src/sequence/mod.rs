@@ -29,7 +29,7 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, FenceOutcome, SchemaFence,
     descriptor::TEMPORARY,
-    error::{SqlError, SqlResult, SqlState, sql_bail},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     sequence::Sequence,
     shared_map::SharedMap,
     store::sequence::{self as store, Draw},
@@ -463,10 +463,11 @@ impl Sequences {
     /// Implements `currval`. Fails with 55000 if the session has not called `nextval` on this sequence yet.
     pub fn current(&self, sequence: &Sequence) -> SqlResult<i64> {
         self.session_values.lock().current.values.get(&sequence.id).copied().ok_or_else(|| {
-            not_yet_defined_error(format!(
-                "currval of sequence \"{}\" is not yet defined in this session",
-                sequence.name
-            ))
+            let name = &sequence.name;
+            sql_error!(
+                OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "currval of sequence \"{name}\" is not yet defined in this session"
+            )
         })
     }
 
@@ -474,7 +475,7 @@ impl Sequences {
     /// `nextval` yet, or if the sequence of its last call has been dropped.
     pub fn last(&self, catalog: &CatalogSnapshot) -> SqlResult<Sequence> {
         let last = self.session_values.lock().current.last_sequence_id.and_then(|id| catalog.sequence(id)).cloned();
-        last.ok_or_else(|| not_yet_defined_error("lastval is not yet defined in this session".to_owned()))
+        last.ok_or_else(|| sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "lastval is not yet defined in this session"))
     }
 
     /// Implements `setval`. Fails with 22003 for a value outside of the sequence's limits.
@@ -504,8 +505,4 @@ impl Sequences {
     pub fn forget(&self) {
         *self.session_values.lock() = SessionValues::default();
     }
-}
-
-fn not_yet_defined_error(message: String) -> SqlError {
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }

@@ -2,7 +2,7 @@
 
 use catalog::{
     CatalogSnapshot, SessionRef,
-    error::{SqlError, SqlResult, SqlState, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     role::acl,
     types::Datum,
 };
@@ -45,13 +45,11 @@ fn lsn_datum(lsn: u64) -> Datum {
     if lsn == 0 { Datum::Null } else { Datum::Other(lsn.to_be_bytes().to_vec().into()) }
 }
 
-fn prerequisite_state_error(message: &str) -> SqlError {
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-}
-
 impl ReplicationState {
     fn session_origin(&mut self) -> SqlResult<&mut SessionOrigin> {
-        self.origin.as_deref_mut().ok_or_else(|| prerequisite_state_error("no replication origin is configured"))
+        self.origin
+            .as_deref_mut()
+            .ok_or_else(|| sql_error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "no replication origin is configured"))
     }
 }
 
@@ -181,7 +179,7 @@ async fn set_up_session_origin(access: &mut TransactionAccess<'_>, name: &str) -
     let client = access.gateway.client().clone();
     let holder = access.view().origin_holder();
     if access.replication.origin.is_some() {
-        return Err(prerequisite_state_error("cannot setup replication origin when one is already setup"));
+        sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "cannot setup replication origin when one is already setup");
     }
 
     origin.check_timeline(&client).await?;
