@@ -166,13 +166,8 @@ impl FlightSession {
             }
             Command::CommandGetTables(request) => return self.tables(request, &database).await,
             Command::CommandGetPrimaryKeys(request) => {
-                return self
-                    .keys(
-                        PRIMARY_KEYS,
-                        &table(&request.catalog, &request.db_schema, &request.table),
-                        PRIMARY_KEY_COLUMNS,
-                    )
-                    .await;
+                let values = table(&request.catalog, &request.db_schema, &request.table);
+                return self.keys(PRIMARY_KEYS, &values, PRIMARY_KEY_COLUMNS).await;
             }
             Command::CommandGetExportedKeys(request) => {
                 (table(&request.catalog, &request.db_schema, &request.table), [None; 3])

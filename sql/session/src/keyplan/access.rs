@@ -379,7 +379,7 @@ fn as_key_comparison(
 
     let inclusive = operator.name().ends_with('=');
     // With the constant on the left the direction is reversed: `5 < k` means `k > 5`.
-    let comparison = match (operator.name(), constant_side) {
+    let comparison_operator = match (operator.name(), constant_side) {
         ("=", _) => ComparisonOperator::Equal,
         (">" | ">=", 1) | ("<" | "<=", 0) => ComparisonOperator::Above { inclusive },
         ("<" | "<=", 1) | (">" | ">=", 0) => ComparisonOperator::Below { inclusive },
@@ -401,15 +401,8 @@ fn as_key_comparison(
         }
         _ => return Ok(None),
     };
-    Ok(Some((
-        at,
-        KeyValue {
-            value_expr: operands[constant_side].clone(),
-            column_type: to,
-            comparison_operator: comparison,
-            cast,
-        },
-    )))
+    let value_expr = operands[constant_side].clone();
+    Ok(Some((at, KeyValue { value_expr, column_type: to, comparison_operator, cast })))
 }
 
 /// Turns the conditions on the key columns into point lookups or a range scan. Fails with `CompileError::Unknown` if

@@ -93,13 +93,11 @@ impl Session {
         let gateway = Arc::clone(&self.gateway);
         let mut notices = database::run(&gateway, pending, statement).await?;
 
-        if let DatabaseStatement::Rename { to, .. } = statement
-            && let Some(branch) = rewind::due(&pending.catalog, to)
-        {
-            let txn = self.transaction().txn().await?;
-            notices.extend(rewind::run(&gateway, txn, pending, branch).boxed().await?);
-        }
         if let DatabaseStatement::Rename { to, .. } = statement {
+            if let Some(branch) = rewind::due(&pending.catalog, to) {
+                let txn = self.transaction().txn().await?;
+                notices.extend(rewind::run(&gateway, txn, pending, branch).boxed().await?);
+            }
             let renamed = pending.catalog.database(to)?;
             notices.extend(renamed.pause_notice(Severity::Notice));
             if renamed.pending_rewind.is_none() {
