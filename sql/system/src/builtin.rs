@@ -40,11 +40,11 @@ pub(crate) fn table(name: &str) -> SystemTable {
     table
 }
 
-/// Builds `pg_am`, with the access methods of the installed extensions.
-pub(crate) fn access_methods(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut table = table("pg_am");
+/// Adds the rows of `pg_am`, with the access methods of the installed extensions.
+pub(crate) fn access_methods(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
+    rows.extend(table("pg_am").into_rows());
     let installed = snapshot.of_kind(ObjectKind::Extension).filter_map(|object| pg::extensions::named(&object.name));
     let row = |(name, oid): &(&str, u32)| vec![Value::Oid(*oid), Value::text(*name), Value::Oid(0), Value::Char(b'i')];
-    table.extend(installed.flat_map(|extension| extension.methods).map(row).collect());
-    Ok(table)
+    rows.extend(installed.flat_map(|extension| extension.methods).map(row).collect());
+    Ok(())
 }

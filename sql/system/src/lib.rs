@@ -15,7 +15,7 @@
 //! | `own_schema` | the rows about the schema `flaredb`, which only some readers see |
 //! | `functions`, `object_address` | the functions that read the catalog |
 //!
-//! To add a table, write a file with a function `rows` and list it in `KEYED_TABLES`, with its keys in
+//! To add a table, write a file with a function `add_rows` and list it in `KEYED_TABLES`, with its keys in
 //! `catalog::system_table::keys`. A table that stays small goes in `SMALL_TABLES` instead.
 
 pub mod access;
@@ -74,56 +74,56 @@ static KEYED_TABLES: [KeyedTable; 34] = [
     with_builtin("pg_aggregate", Objects(PG_AGGREGATE), pg_proc::aggregates, || builtin::table("pg_aggregate")),
     with_builtin("pg_amop", Objects(PG_AMOP), pg_operator::family_operators, || builtin::table("pg_amop")),
     with_builtin("pg_amproc", Objects(PG_AMPROC), pg_operator::family_functions, || builtin::table("pg_amproc")),
-    keyed("pg_attrdef", Everything, relations::pg_attrdef::rows),
-    with_builtin("pg_attribute", Everything, pg_attribute::rows, pg_attribute::builtin_rows),
-    keyed("pg_authid", Roles, access::pg_authid::rows),
-    with_builtin("pg_cast", Objects(PG_CAST), objects::pg_cast::rows, || builtin::table("pg_cast")),
-    with_builtin("pg_class", Everything, pg_class::rows, pg_class::builtin_rows),
-    with_builtin("pg_collation", Objects(PG_COLLATION), pg_collation::rows, pg_collation::builtin_rows),
-    with_builtin("pg_constraint", Everything, pg_constraint::rows, relations::system_indexes::constraint_rows),
-    keyed("pg_database", Databases, objects::pg_database::rows),
-    keyed("pg_db_role_setting", Roles, access::pg_db_role_setting::rows),
-    keyed("pg_depend", Everything, objects::pg_depend::rows),
-    with_builtin("pg_description", Everything, pg_description::rows, pg_description::builtin_rows),
-    keyed("pg_enum", Objects(PG_TYPE), objects::pg_enum::rows),
-    with_builtin("pg_index", Tables, pg_index::rows, pg_index::builtin_rows),
-    keyed("pg_inherits", Tables, relations::pg_inherits::rows),
-    keyed("pg_namespace", Population::Schemas, objects::pg_namespace::rows),
+    keyed("pg_attrdef", Everything, relations::pg_attrdef::add_rows),
+    with_builtin("pg_attribute", Everything, pg_attribute::add_rows, pg_attribute::builtin_rows),
+    keyed("pg_authid", Roles, access::pg_authid::add_rows),
+    with_builtin("pg_cast", Objects(PG_CAST), objects::pg_cast::add_rows, || builtin::table("pg_cast")),
+    with_builtin("pg_class", Everything, pg_class::add_rows, pg_class::builtin_rows),
+    with_builtin("pg_collation", Objects(PG_COLLATION), pg_collation::add_rows, pg_collation::builtin_rows),
+    with_builtin("pg_constraint", Everything, pg_constraint::add_rows, relations::system_indexes::constraint_rows),
+    keyed("pg_database", Databases, objects::pg_database::add_rows),
+    keyed("pg_db_role_setting", Roles, access::pg_db_role_setting::add_rows),
+    keyed("pg_depend", Everything, objects::pg_depend::add_rows),
+    with_builtin("pg_description", Everything, pg_description::add_rows, pg_description::builtin_rows),
+    keyed("pg_enum", Objects(PG_TYPE), objects::pg_enum::add_rows),
+    with_builtin("pg_index", Tables, pg_index::add_rows, pg_index::builtin_rows),
+    keyed("pg_inherits", Tables, relations::pg_inherits::add_rows),
+    keyed("pg_namespace", Population::Schemas, objects::pg_namespace::add_rows),
     with_builtin("pg_opclass", Objects(PG_OPCLASS), pg_operator::classes, || builtin::table("pg_opclass")),
-    with_builtin("pg_operator", Objects(PG_OPERATOR), pg_operator::rows, || builtin::table("pg_operator")),
+    with_builtin("pg_operator", Objects(PG_OPERATOR), pg_operator::add_rows, || builtin::table("pg_operator")),
     with_builtin("pg_opfamily", Objects(PG_OPFAMILY), pg_operator::families, || builtin::table("pg_opfamily")),
-    keyed("pg_partitioned_table", Tables, relations::pg_partitioned_table::rows),
-    keyed("pg_policy", Tables, access::pg_policy::rows),
-    with_builtin("pg_proc", Objects(PG_PROC), pg_proc::rows, pg_proc::builtin_rows),
+    keyed("pg_partitioned_table", Tables, relations::pg_partitioned_table::add_rows),
+    keyed("pg_policy", Tables, access::pg_policy::add_rows),
+    with_builtin("pg_proc", Objects(PG_PROC), pg_proc::add_rows, pg_proc::builtin_rows),
     keyed("pg_publication_namespace", OfKind(ObjectKind::PublishedSchema), objects::pg_publication::schemas),
     keyed("pg_publication_rel", OfKind(ObjectKind::PublishedTable), objects::pg_publication::relations),
     with_builtin("pg_range", Objects(PG_TYPE), pg_type::ranges, || builtin::table("pg_range")),
-    keyed("pg_rewrite", Everything, relations::pg_rewrite::rows),
-    keyed("pg_sequence", Everything, relations::pg_sequence::rows),
+    keyed("pg_rewrite", Everything, relations::pg_rewrite::add_rows),
+    keyed("pg_sequence", Everything, relations::pg_sequence::add_rows),
     // The rows of the two tables of statistics all come from `reader::StoredData`.
-    keyed("pg_statistic", Tables, |_| Ok(SystemTable::of(PG_CATALOG, "pg_statistic"))),
-    keyed("pg_stats", Tables, |_| Ok(SystemTable::of(PG_CATALOG, "pg_stats"))),
-    keyed("pg_statistic_ext", Objects(PG_STATISTIC_EXT), relations::pg_statistic_ext::rows),
-    keyed("pg_trigger", Everything, relations::pg_trigger::rows),
-    with_builtin("pg_type", Everything, pg_type::rows, pg_type::builtin_rows),
+    keyed("pg_statistic", Tables, |_, _| Ok(())),
+    keyed("pg_stats", Tables, |_, _| Ok(())),
+    keyed("pg_statistic_ext", Objects(PG_STATISTIC_EXT), relations::pg_statistic_ext::add_rows),
+    keyed("pg_trigger", Everything, relations::pg_trigger::add_rows),
+    with_builtin("pg_type", Everything, pg_type::add_rows, pg_type::builtin_rows),
 ];
 
-type AllRows = fn(&CatalogSnapshot) -> SqlResult<SystemTable>;
+type AllRows = fn(&mut SystemTable, &CatalogSnapshot) -> SqlResult<()>;
 
 /// The other system tables whose rows depend on the snapshot. For the rest see [`builtin::fixed`].
 const SMALL_TABLES: &[(&str, AllRows)] = &[
     ("pg_am", builtin::access_methods),
-    ("pg_auth_members", access::pg_auth_members::rows),
-    ("pg_default_acl", access::pg_default_acl::rows),
-    ("pg_event_trigger", objects::pg_event_trigger::rows),
-    ("pg_extension", objects::pg_extension::rows),
-    ("pg_init_privs", access::pg_init_privs::rows),
+    ("pg_auth_members", access::pg_auth_members::add_rows),
+    ("pg_default_acl", access::pg_default_acl::add_rows),
+    ("pg_event_trigger", objects::pg_event_trigger::add_rows),
+    ("pg_extension", objects::pg_extension::add_rows),
+    ("pg_init_privs", access::pg_init_privs::add_rows),
     ("pg_language", pg_proc::languages),
-    ("pg_publication", objects::pg_publication::rows),
+    ("pg_publication", objects::pg_publication::add_rows),
     ("pg_publication_tables", objects::pg_publication::tables),
-    ("pg_shdescription", objects::pg_shdescription::rows),
-    ("pg_subscription", objects::pg_subscription::rows),
-    ("pg_tablespace", objects::pg_tablespace::rows),
+    ("pg_shdescription", objects::pg_shdescription::add_rows),
+    ("pg_subscription", objects::pg_subscription::add_rows),
+    ("pg_tablespace", objects::pg_tablespace::add_rows),
     ("pg_ts_config", objects::text_search::configurations),
     ("pg_ts_config_map", objects::text_search::mappings),
     ("pg_ts_dict", objects::text_search::dictionaries),
@@ -145,7 +145,8 @@ fn small_table(snapshot: &Arc<CatalogSnapshot>, name: &str) -> SqlResult<Option<
         return Ok(builtin::fixed(name));
     };
 
-    let mut table = with_catalog(snapshot, || build(snapshot))?;
+    let mut table = SystemTable::of(PG_CATALOG, name);
+    with_catalog(snapshot, || build(&mut table, snapshot))?;
     access::privileges::fill(snapshot, name, &mut table);
     Ok(Some(table))
 }

@@ -3,7 +3,6 @@
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    name::PG_CATALOG,
     role::Membership,
     system_table::{SystemTable, oid, truth},
 };
@@ -11,8 +10,7 @@ use catalog::{
 /// The oid of the first row, as in PostgreSQL. A membership has no stored oid, so the rows are numbered.
 const FIRST_OID: u32 = 10_308;
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_auth_members");
+pub fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     for (number, Membership { role, member, grantor, admin, inherit, set }) in
         (FIRST_OID..).zip(snapshot.roles().all_memberships())
     {
@@ -26,5 +24,5 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("set_option", truth(set)),
         ]);
     }
-    Ok(rows)
+    Ok(())
 }

@@ -2,16 +2,14 @@
 
 use catalog::{
     error::SqlResult,
-    name::PG_CATALOG,
     system_table::{SystemTable, int4, oid, text, truth},
     types::Datum,
 };
 
 use crate::scan::Selection;
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_authid");
     for role in selection.ids.iter().filter_map(|id| snapshot.roles().by_oid(*id)) {
         rows.push(&[
             ("oid", oid(role.oid)),
@@ -28,5 +26,5 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
             ("rolvaliduntil", role.valid_until_us.map_or(Datum::Null, Datum::TimestampTz)),
         ]);
     }
-    Ok(rows)
+    Ok(())
 }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{error::SqlResult, name::PG_CATALOG, role::SettingDefault, system_table::SystemTable};
+use catalog::{error::SqlResult, role::SettingDefault, system_table::SystemTable};
 use pg::Value;
 
 use super::privileges;
 use crate::scan::{GENERAL, Selection};
 
 /// Builds the rows of the selected roles. The defaults for any role are general rows.
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let roles = selection.snapshot.roles();
     let mut defaults: Vec<&SettingDefault> = Vec::new();
     for &id in selection.ids {
@@ -27,9 +27,8 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
         groups.entry(database_and_role).or_default().push(setting);
     }
 
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_db_role_setting");
     for ((database, role), settings) in groups {
         rows.extend(vec![vec![Value::Oid(database), Value::Oid(role), privileges::array(settings.into_iter())]]);
     }
-    Ok(rows)
+    Ok(())
 }

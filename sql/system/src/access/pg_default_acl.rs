@@ -1,8 +1,7 @@
 //! The rows of `pg_default_acl`: the privileges set by ALTER DEFAULT PRIVILEGES.
 
 use catalog::{
-    CatalogSnapshot, access::Class, error::SqlResult, name::PG_CATALOG, oids, role::protection::DefaultAcl,
-    system_table::SystemTable,
+    CatalogSnapshot, access::Class, error::SqlResult, oids, role::protection::DefaultAcl, system_table::SystemTable,
 };
 use pg::Value;
 
@@ -29,12 +28,11 @@ pub(crate) fn entries(snapshot: &CatalogSnapshot) -> Vec<(u32, Option<String>, D
     entries
 }
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut table = SystemTable::of(PG_CATALOG, "pg_default_acl");
+pub fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     for (oid, schema, default) in entries(snapshot) {
         let ids = [oid, default.role, schema.map_or(0, |name| oids::schema_of(snapshot, &name))].map(Value::Oid);
         let objects = Value::Char(default.objects.bytes().next().unwrap_or_default());
-        table.extend(vec![ids.into_iter().chain([objects, privileges::shown(snapshot, Some(&default.acl))]).collect()]);
+        rows.extend(vec![ids.into_iter().chain([objects, privileges::shown(snapshot, Some(&default.acl))]).collect()]);
     }
-    Ok(table)
+    Ok(())
 }

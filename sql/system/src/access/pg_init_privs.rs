@@ -3,7 +3,6 @@
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    name::PG_CATALOG,
     object::properties::Member,
     oids,
     system_table::{SystemTable, int4, oid, text},
@@ -12,8 +11,7 @@ use pg::{ObjectKind, Value, catalog::PG_NAMESPACE};
 
 use super::privileges;
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_init_privs");
+pub fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     for (schema, privileges) in [
         (oids::PUBLIC_NAMESPACE, privileges::OF_PUBLIC),
         (oids::PG_CATALOG_NAMESPACE, privileges::OF_SYSTEM_SCHEMAS),
@@ -33,9 +31,9 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 
     let extensions = snapshot.of_kind(ObjectKind::Extension).filter_map(|object| object.script_extension());
     for member in extensions.flat_map(|extension| &extension.members).filter(|member| snapshot.has(member.id)) {
-        add_member(&mut rows, snapshot, member)?;
+        add_member(rows, snapshot, member)?;
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// Adds the rows of an extension's member and of its columns, without the roles and columns that were dropped since.

@@ -2,15 +2,13 @@
 
 use catalog::{
     error::SqlResult,
-    name::PG_CATALOG,
     system_table::{SystemTable, oid, text, truth},
     types::Datum,
 };
 
 use crate::{functions::condition_placeholder, scan::Selection};
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_policy");
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let condition = |id: Option<u32>| id.map_or(Datum::Null, |id| text(condition_placeholder(id)));
     for (table, policy) in selection.policies() {
         let roles: Vec<String> = policy.roles.iter().map(ToString::to_string).collect();
@@ -25,5 +23,5 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
             ("polwithcheck", condition(policy.check)),
         ]);
     }
-    Ok(rows)
+    Ok(())
 }

@@ -6,7 +6,6 @@ use catalog::{
     Address, CatalogSnapshot,
     access::{Class, Securable},
     error::SqlResult,
-    name::PG_CATALOG,
     role::{LAST_SYSTEM_OID, protection::Protection},
     system_table::{SystemTable, int4, oid, text},
 };
@@ -21,20 +20,10 @@ const PG_DATABASE: u32 = 1262;
 
 type ProtectedObjects = Vec<(Securable, Arc<Protection>)>;
 
-/// Builds the rows for the objects in the snapshot's database.
-pub(crate) fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut objects = snapshot.protected_in_database();
-    objects.retain(|(object, _)| object.class != Class::Database);
-    rows_of(snapshot, objects)
-}
-
-/// Like [`rows`], with those for the owners and privileges of all databases.
-pub(crate) fn rows_with_databases(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    rows_of(snapshot, snapshot.protected())
-}
-
-fn rows_of(snapshot: &CatalogSnapshot, objects: ProtectedObjects) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
+/// Adds the rows for the objects in the snapshot's database, and `with_databases` those for all databases themselves.
+pub(crate) fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot, with_databases: bool) -> SqlResult<()> {
+    let mut objects = if with_databases { snapshot.protected() } else { snapshot.protected_in_database() };
+    objects.retain(|(object, _)| with_databases || object.class != Class::Database);
     for (address, role, kind) in role_dependencies(snapshot, objects)? {
         let is_shared = matches!(address.class, PG_DATABASE | PG_SUBSCRIPTION);
         rows.push(&[
@@ -47,7 +36,7 @@ fn rows_of(snapshot: &CatalogSnapshot, objects: ProtectedObjects) -> SqlResult<S
             ("deptype", text(kind)),
         ]);
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// Returns each object that uses a role, with the role and the letter of `deptype`.

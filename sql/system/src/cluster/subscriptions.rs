@@ -144,7 +144,7 @@ pub async fn rows(name: &str, databases: &[Arc<CatalogSnapshot>], txn: &Txn) -> 
         "pg_replication_origin_status" => return origin_status(txn).await,
         "pg_subscription" => {
             for catalog in databases {
-                rows.extend(crate::objects::pg_subscription::rows(catalog)?.into_rows());
+                crate::objects::pg_subscription::add_rows(&mut rows, catalog)?;
             }
         }
         "pg_subscription_rel" => {

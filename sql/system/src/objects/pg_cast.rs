@@ -1,11 +1,11 @@
 //! `pg_cast`: the built-in casts, those of range types and of extensions, and those of CREATE CAST.
 
-use catalog::{error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
+use catalog::{error::SqlResult, system_table::SystemTable};
 use pg::catalog::{Cast, CastMethod, extension_types};
 
 use crate::{row::row, scan::Selection};
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
     let mut casts = Vec::from_iter(selection.rows::<Cast>()?.iter().map(|cast| **cast));
     casts.extend(selection.base_types()?.iter().flat_map(|row| extension_types::listed_casts(snapshot, row)));
@@ -18,7 +18,6 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
         };
         row![cast.oid, cast.source, cast.target, function, cast.context.code(), method]
     };
-    let mut table = SystemTable::of(PG_CATALOG, "pg_cast");
-    table.extend(casts.into_iter().map(convert).collect());
-    Ok(table)
+    rows.extend(casts.into_iter().map(convert).collect());
+    Ok(())
 }

@@ -25,12 +25,11 @@ pub fn builtin_rows() -> SystemTable {
     rows
 }
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_collation");
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     for collation in selection.rows::<Collation>()? {
-        push_collation(&mut rows, collation.oid, &collation.name, collation.namespace, collation.definition.as_ref());
+        push_collation(rows, collation.oid, &collation.name, collation.namespace, collation.definition.as_ref());
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// Adds the row of a collation, given its oid, its name and its schema's oid. Only "default" has no definition.

@@ -2,16 +2,14 @@
 
 use catalog::{
     error::SqlResult,
-    name::PG_CATALOG,
     oids,
     system_table::{SystemTable, int4, oid, text, truth},
 };
 
 use crate::scan::Selection;
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_database");
     for database in selection.ids.iter().filter_map(|id| snapshot.database_by_id(*id)) {
         let locale = snapshot.database_locale(database.id);
         rows.push(&[
@@ -35,5 +33,5 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
             rows.amend(&[("datlocale", text(&definition.locale))]);
         }
     }
-    Ok(rows)
+    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use catalog::{Address, dependency, error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
+use catalog::{Address, dependency, error::SqlResult, system_table::SystemTable};
 use pg::{
     Dependency,
     DependencyKind::{self, Auto, Internal, Normal, PartitionPri, PartitionSec},
@@ -16,9 +16,8 @@ use pg::{
 
 use crate::{relations::internal_objects, scan::Selection};
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_depend");
     let dependencies = dependency::of(snapshot, selection.ids.iter().copied())
         .into_iter()
         .chain(internal_objects::dependencies(selection));
@@ -29,7 +28,7 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
         let row = [dependent, referenced].into_iter().flat_map(address).chain([Value::Char(kind.code() as u8)]);
         rows.extend(vec![row.collect()]);
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// Returns the rows that DROP does not need, because others imply them: those of views' columns, of languages, of the

@@ -9,8 +9,7 @@ use catalog::{
 use super::user_objects;
 use crate::scan::Selection;
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_description");
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     for description in user_objects::descriptions_in(selection)? {
         rows.push(&[
             ("objoid", oid(description.subject.oid)),
@@ -19,7 +18,7 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
             ("description", text(description.text)),
         ]);
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// The comments on built-in objects.

@@ -1,12 +1,11 @@
 //! `pg_event_trigger`: the triggers on DDL commands.
 
-use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids, system_table::SystemTable};
+use catalog::{CatalogSnapshot, error::SqlResult, oids, system_table::SystemTable};
 use pg::{ObjectKind, Value};
 
 use crate::access::privileges;
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_event_trigger");
+pub fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     for object in snapshot.of_kind(ObjectKind::EventTrigger) {
         let (Some(trigger), Some(function)) = (object.event_trigger(), object.objects.first()) else { continue };
         rows.extend(vec![vec![
@@ -19,5 +18,5 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             if trigger.tags.is_empty() { Value::Null } else { privileges::array(trigger.tags.iter().cloned()) },
         ]]);
     }
-    Ok(rows)
+    Ok(())
 }

@@ -4,7 +4,6 @@ use catalog::{
     CatalogSnapshot,
     access::Securable,
     error::SqlResult,
-    name::PG_CATALOG,
     oids,
     system_table::{SystemTable, oid, text, truth},
 };
@@ -18,8 +17,7 @@ fn array_text(elements: impl Iterator<Item = String>) -> String {
     format!("{{{}}}", Vec::from_iter(quoted).join(","))
 }
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_extension");
+pub fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     rows.push(&[
         ("oid", oid(user_objects::PLPGSQL_EXTENSION)),
         ("extname", text("plpgsql")),
@@ -65,5 +63,5 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ]);
         }
     }
-    Ok(rows)
+    Ok(())
 }

@@ -3,7 +3,6 @@
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    name::PG_CATALOG,
     oids,
     role::DATABASE_OWNER,
     system_table::{SystemTable, oid, text},
@@ -12,17 +11,16 @@ use pg::ObjectKind;
 
 use crate::{access::privileges, scan::Selection};
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_namespace");
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     if selection.has_general_rows() {
-        push_initial_schemas(&mut rows, selection.snapshot);
+        push_initial_schemas(rows, selection.snapshot);
     }
 
     let schemas = selection.of_kind(ObjectKind::Schema).filter(|schema| !schema.is_initial_schema());
     for schema in schemas.chain(selection.of_kind(ObjectKind::TemporarySchema)) {
         rows.push(&[("oid", oid(schema.id)), ("nspname", text(&schema.name)), ("nspowner", oid(oids::OWNER))]);
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// Adds the schemas of a new database.

@@ -1,29 +1,13 @@
 //! `pg_operator`, and the operator classes and families with their members.
 
-use catalog::{error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
-use pg::{
-    Value,
-    catalog::{
-        Catalog, CatalogRow, FamilyFunction, FamilyOperator, Operator, OperatorClass, OperatorFamily, extension_types,
-    },
-};
+use catalog::{error::SqlResult, oids::OWNER, system_table::SystemTable};
+use pg::catalog::{Catalog, FamilyFunction, FamilyOperator, Operator, OperatorClass, OperatorFamily, extension_types};
 
 use crate::{row::row, scan::Selection};
 
-/// Builds a table from the user-defined rows of one kind.
-fn table<R: CatalogRow>(
-    selection: Selection<'_>,
-    name: &str,
-    convert: impl Fn(&R) -> Vec<Value>,
-) -> SqlResult<SystemTable> {
-    let mut table = SystemTable::of(PG_CATALOG, name);
-    table.extend(selection.rows::<R>()?.iter().map(|row| convert(row)).collect());
-    Ok(table)
-}
-
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    table(selection, "pg_operator", |stored: &Operator| {
+    selection.add_rows(rows, |stored: &Operator| {
         let linked = snapshot.operator(stored.oid);
         let operator = linked.as_deref().unwrap_or(stored);
         row![
@@ -46,22 +30,22 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
     })
 }
 
-pub fn classes(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    table(selection, "pg_opclass", |class: &OperatorClass| {
+pub fn classes(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
+    selection.add_rows(rows, |class: &OperatorClass| {
         let OperatorClass { oid, namespace, method, family, input_type, key_type, .. } = *class;
         let is_default = class.is_default || pg::index_classes::is_undeclared_default(&class.name);
         row![oid, method, &class.name, namespace, OWNER, family, input_type, is_default, key_type]
     })
 }
 
-pub fn families(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    table(selection, "pg_opfamily", |family: &OperatorFamily| {
+pub fn families(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
+    selection.add_rows(rows, |family: &OperatorFamily| {
         row![family.oid, family.method, &family.name, family.namespace, OWNER]
     })
 }
 
-pub fn family_operators(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    table(selection, "pg_amop", |member: &FamilyOperator| {
+pub fn family_operators(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
+    selection.add_rows(rows, |member: &FamilyOperator| {
         let FamilyOperator { oid, family, method, left, right, strategy, operator, sort_family, .. } = *member;
         row![
             oid,
@@ -77,8 +61,8 @@ pub fn family_operators(selection: Selection<'_>) -> SqlResult<SystemTable> {
     })
 }
 
-pub fn family_functions(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    table(selection, "pg_amproc", |member: &FamilyFunction| {
+pub fn family_functions(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
+    selection.add_rows(rows, |member: &FamilyFunction| {
         row![member.oid, member.family, member.left, member.right, member.number, member.function]
     })
 }

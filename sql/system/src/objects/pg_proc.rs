@@ -1,6 +1,6 @@
 //! `pg_proc`, `pg_aggregate` and `pg_language`: functions, and the languages that they are written in.
 
-use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
+use catalog::{CatalogSnapshot, error::SqlResult, oids::OWNER, system_table::SystemTable};
 use pg::{
     Value,
     catalog::{
@@ -16,10 +16,8 @@ use crate::{
     scan::Selection,
 };
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    let mut table = SystemTable::of(PG_CATALOG, "pg_proc");
-    table.extend(selection.rows::<Function>()?.iter().map(|function| function_row(function)).collect());
-    Ok(table)
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
+    selection.add_rows(rows, function_row)
 }
 
 /// The built-in functions.
@@ -73,10 +71,8 @@ pub(crate) fn function_row(function: &Function) -> Vec<Value> {
     ]
 }
 
-pub fn aggregates(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    let mut table = SystemTable::of(PG_CATALOG, "pg_aggregate");
-    table.extend(selection.rows::<Aggregate>()?.iter().map(|aggregate| aggregate_row(aggregate)).collect());
-    Ok(table)
+pub fn aggregates(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
+    selection.add_rows(rows, aggregate_row)
 }
 
 fn aggregate_row(aggregate: &Aggregate) -> Vec<Value> {
@@ -110,9 +106,9 @@ fn aggregate_row(aggregate: &Aggregate) -> Vec<Value> {
     ]
 }
 
-pub fn languages(_: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut table = builtin::table("pg_language");
+pub fn languages(rows: &mut SystemTable, _: &CatalogSnapshot) -> SqlResult<()> {
+    rows.extend(builtin::table("pg_language").into_rows());
     let [handler, inline, validator] = PLPGSQL_FUNCTIONS;
-    table.extend(vec![row![pg::oids::PLPGSQL, "plpgsql", OWNER, true, true, handler, inline, validator, Value::Null]]);
-    Ok(table)
+    rows.extend(vec![row![pg::oids::PLPGSQL, "plpgsql", OWNER, true, true, handler, inline, validator, Value::Null]]);
+    Ok(())
 }

@@ -6,7 +6,6 @@ use catalog::{
     CatalogSnapshot, TableDescriptor,
     access::Class,
     error::SqlResult,
-    name::PG_CATALOG,
     object::properties::PublishedTable,
     oids,
     system_table::{SystemTable, oid, text, truth},
@@ -20,8 +19,7 @@ use crate::{
 };
 
 /// The rows of `pg_publication`.
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_publication");
+pub fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     for (object, publication) in snapshot.publications() {
         rows.push(&[
             ("oid", oid(object.id)),
@@ -35,23 +33,21 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("pubgencols", text(if publication.generated_columns { "s" } else { "n" })),
         ]);
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// The rows of `pg_publication_namespace`.
-pub(crate) fn schemas(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_publication_namespace");
+pub(crate) fn schemas(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     for member in selection.of_kind(ObjectKind::PublishedSchema) {
         let Some(&publication) = member.objects.first() else { continue };
         let row = [member.id, publication, oids::schema_of(selection.snapshot, &member.schema)];
         rows.extend(vec![row.map(Value::Oid).to_vec()]);
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// The rows of `pg_publication_rel`.
-pub(crate) fn relations(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_publication_rel");
+pub(crate) fn relations(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     for member in selection.of_kind(ObjectKind::PublishedTable) {
         let Some(&publication) = member.objects.first() else { continue };
         let Some(table) = member.tables.first().and_then(|id| selection.snapshot.by_id(*id)) else { continue };
@@ -61,12 +57,11 @@ pub(crate) fn relations(selection: Selection<'_>) -> SqlResult<SystemTable> {
         let filter = filter_tree(table, Some(listed)).map_or(Value::Null, Value::Text);
         rows.extend(vec![ids.into_iter().chain([filter, column_numbers(&listed.columns)]).collect()]);
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// The rows of `pg_publication_tables`.
-pub fn tables(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_publication_tables");
+pub fn tables(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     for (publication, parameters) in snapshot.publications() {
         for (table, listed) in snapshot.published_tables(publication) {
             let names = Vec::from_iter(
@@ -84,7 +79,7 @@ pub fn tables(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             rows.extend(vec![names.into_iter().chain([columns, filter]).collect()]);
         }
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// Returns the rows of `pg_get_publication_tables` for the publications with these names. A partition is left out if

@@ -3,7 +3,6 @@
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    name::PG_CATALOG,
     system_table::{SystemTable, oid, text},
 };
 
@@ -21,8 +20,7 @@ pub fn comment<'a>(snapshot: &'a CatalogSnapshot, table: &str, oid: u32) -> Opti
     }
 }
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_shdescription");
+pub fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     let mut push = |class: u32, subject: u32, comment: &Option<String>| {
         if let Some(comment) = comment {
             rows.push(&[("objoid", oid(subject)), ("classoid", oid(class)), ("description", text(comment))]);
@@ -35,5 +33,5 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for role in snapshot.roles().iter() {
         push(PG_AUTHID, role.oid, &role.comment);
     }
-    Ok(rows)
+    Ok(())
 }

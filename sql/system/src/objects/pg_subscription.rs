@@ -3,7 +3,6 @@
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    name::PG_CATALOG,
     system_table::{SystemTable, oid, text, truth},
     types::Datum,
 };
@@ -11,8 +10,7 @@ use pg::Value;
 
 use crate::access::privileges;
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_subscription");
+pub fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     let mut model = vec![Value::Null; rows.columns().len()];
     for (object, subscription) in snapshot.subscriptions() {
         if let Some(at) = rows.place("subpublications") {
@@ -47,5 +45,5 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         ];
         rows.push_like(&model, &columns);
     }
-    Ok(rows)
+    Ok(())
 }

@@ -3,15 +3,13 @@
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
-    name::PG_CATALOG,
     oids,
     system_table::{SystemTable, oid, text},
 };
 
-pub fn rows(_: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_tablespace");
+pub fn add_rows(rows: &mut SystemTable, _: &CatalogSnapshot) -> SqlResult<()> {
     for (id, name) in [(oids::TABLESPACE, "pg_default"), (oids::GLOBAL_TABLESPACE, "pg_global")] {
         rows.push(&[("oid", oid(id)), ("spcname", text(name)), ("spcowner", oid(oids::OWNER))]);
     }
-    Ok(rows)
+    Ok(())
 }

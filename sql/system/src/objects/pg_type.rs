@@ -27,9 +27,8 @@ pub fn builtin_rows() -> SystemTable {
     rows
 }
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_type");
     let mut user_types = types_of(selection)?;
     rename_contested_arrays(snapshot, &mut user_types)?;
 
@@ -46,7 +45,7 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
         let default = default.unwrap_or_default();
         rows.extend(vec![type_row(&data_type, functions, default)]);
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// Returns the types of the selected descriptors, the oldest first.
@@ -160,7 +159,7 @@ pub(crate) fn type_row(data_type: &Type, functions: TypeFunctions, default: Opti
     ]
 }
 
-pub fn ranges(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn ranges(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let convert = |data_type: &Arc<Type>| {
         let range = data_type.range()?;
         Some(row![
@@ -173,7 +172,6 @@ pub fn ranges(selection: Selection<'_>) -> SqlResult<SystemTable> {
             range.difference
         ])
     };
-    let mut table = SystemTable::of(PG_CATALOG, "pg_range");
-    table.extend(selection.types()?.iter().filter_map(convert).collect());
-    Ok(table)
+    rows.extend(selection.types()?.iter().filter_map(convert).collect());
+    Ok(())
 }

@@ -1,31 +1,30 @@
 //! The system tables about text search configurations, dictionaries and templates.
 
-use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
+use catalog::{CatalogSnapshot, error::SqlResult, oids::OWNER, system_table::SystemTable};
 use pg::catalog::{CatalogRow, TextSearchConfiguration, TextSearchDictionary, TextSearchTemplate, builtin};
 
 use crate::{row::row, scan::Selection};
 
-/// Builds a table from the built-in and the user-defined objects of one kind.
-fn table<R: CatalogRow>(
+/// Adds the rows of the built-in and the user-defined objects of one kind.
+fn add_all<R: CatalogRow>(
+    rows: &mut SystemTable,
     snapshot: &CatalogSnapshot,
-    name: &str,
     convert: impl Fn(&R) -> pg::Rows,
-) -> SqlResult<SystemTable> {
-    let mut table = SystemTable::of(PG_CATALOG, name);
+) -> SqlResult<()> {
     let ids = Vec::from_iter(snapshot.objects_with(R::CLASS));
     let user_rows = Selection { snapshot, ids: &ids }.rows::<R>()?;
-    table.extend(builtin::text_search().all::<R>().chain(&user_rows).flat_map(|row| convert(row)).collect());
-    Ok(table)
+    rows.extend(builtin::text_search().all::<R>().chain(&user_rows).flat_map(|row| convert(row)).collect());
+    Ok(())
 }
 
-pub fn configurations(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_ts_config", |configuration: &TextSearchConfiguration| {
+pub fn configurations(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
+    add_all(rows, snapshot, |configuration: &TextSearchConfiguration| {
         vec![row![configuration.oid, &configuration.name, configuration.namespace, OWNER, configuration.parser]]
     })
 }
 
-pub fn mappings(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_ts_config_map", |configuration: &TextSearchConfiguration| {
+pub fn mappings(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
+    add_all(rows, snapshot, |configuration: &TextSearchConfiguration| {
         let entries = configuration
             .mappings
             .iter()
@@ -34,8 +33,8 @@ pub fn mappings(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     })
 }
 
-pub fn dictionaries(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_ts_dict", |dictionary: &TextSearchDictionary| {
+pub fn dictionaries(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
+    add_all(rows, snapshot, |dictionary: &TextSearchDictionary| {
         vec![row![
             dictionary.oid,
             &dictionary.name,
@@ -47,8 +46,8 @@ pub fn dictionaries(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     })
 }
 
-pub fn templates(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    table(snapshot, "pg_ts_template", |template: &TextSearchTemplate| {
+pub fn templates(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
+    add_all(rows, snapshot, |template: &TextSearchTemplate| {
         vec![row![template.oid, &template.name, template.namespace, template.init, template.lexize]]
     })
 }

@@ -79,18 +79,15 @@ impl StoredData {
             return Ok(());
         }
 
-        wait_for(host, self.read(rows, selection))
-    }
-
-    async fn read(&self, rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
         let StoredData { kind, client, session_snapshot } = self;
-        match kind {
-            StoredKind::MissingValues => missing_values::fill_missing_values(rows, selection, session_snapshot)?,
-            StoredKind::Sizes => statistics::fill_sizes(rows, selection, client).await?,
-            StoredKind::PgStatistic => *rows = statistics::pg_statistic(selection, session_snapshot, client).await?,
-            StoredKind::PgStats => *rows = statistics::pg_stats(selection, session_snapshot, client).await?,
-        }
-        Ok(())
+        wait_for(host, async {
+            match kind {
+                StoredKind::MissingValues => missing_values::fill_missing_values(rows, selection, session_snapshot),
+                StoredKind::Sizes => statistics::fill_sizes(rows, selection, client).await,
+                StoredKind::PgStatistic => statistics::pg_statistic(rows, selection, session_snapshot, client).await,
+                StoredKind::PgStats => statistics::pg_stats(rows, selection, session_snapshot, client).await,
+            }
+        })
     }
 }
 

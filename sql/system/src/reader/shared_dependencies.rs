@@ -86,20 +86,20 @@ impl SharedDependencies {
     }
 
     async fn build(&self, group: RowGroup) -> SqlResult<SystemTable> {
+        let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
         match group {
             RowGroup::Catalog(id) if id == self.snapshot.database_id() => {
-                pg_shdepend::rows_with_databases(&self.snapshot)
+                pg_shdepend::add_rows(&mut rows, &self.snapshot, true)?
             }
-            RowGroup::Catalog(id) => pg_shdepend::rows(&*self.catalog.load(id).await?),
+            RowGroup::Catalog(id) => pg_shdepend::add_rows(&mut rows, &*self.catalog.load(id).await?, false)?,
             RowGroup::LargeObjects(id) => {
-                let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
                 if let Some(database) = self.snapshot.database_by_id(id) {
                     let objects = LargeObjects::new(self.txn.clone(), database.large_objects);
                     rows.extend(large_objects::role_dependencies(&objects, id).await?);
                 }
-                Ok(rows)
             }
         }
+        Ok(rows)
     }
 }
 

@@ -3,9 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{
-    Table, error::SqlResult, indexes, name::PG_CATALOG, oids, role::acl, system_table::SystemTable, types::PgType,
-};
+use catalog::{Table, error::SqlResult, indexes, oids, role::acl, system_table::SystemTable, types::PgType};
 use pg::{Array, SessionSnapshot, Value};
 use table::statistics::{
     self,
@@ -207,31 +205,31 @@ async fn table_statistics(
     Ok(records.iter().filter_map(|record| ColumnStatistics::new(table, record, session_snapshot)).collect())
 }
 
-/// Builds the selected rows of `pg_statistic`, which only superusers may read.
+/// Adds the selected rows of `pg_statistic`, which only superusers may read.
 pub async fn pg_statistic(
+    rows: &mut SystemTable,
     selection: Selection<'_>,
     session_snapshot: &SessionSnapshot,
     client: &kv::Client,
-) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_statistic");
+) -> SqlResult<()> {
     for table in Vec::from_iter(selection.tables()) {
         let row = |statistics: ColumnStatistics| {
             statistics.distribution.catalog_row(statistics.relation.0, statistics.column.0, statistics.inherited)
         };
         rows.extend(table_statistics(table, session_snapshot, client).await?.into_iter().map(row).collect());
     }
-    Ok(rows)
+    Ok(())
 }
 
-/// Builds the selected rows of `pg_stats`. It omits columns that the user may not read, and tables whose row security
+/// Adds the selected rows of `pg_stats`. It omits columns that the user may not read, and tables whose row security
 /// applies to the user.
 pub async fn pg_stats(
+    rows: &mut SystemTable,
     selection: Selection<'_>,
     session_snapshot: &SessionSnapshot,
     client: &kv::Client,
-) -> SqlResult<SystemTable> {
+) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_stats");
     for table in Vec::from_iter(selection.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
         let mut columns = table_statistics(table, session_snapshot, client).await?;
         columns.retain(|column| snapshot.check_columns(table, &column.source_columns, acl::SELECT).is_ok());
@@ -249,5 +247,5 @@ pub async fn pg_stats(
         };
         rows.extend(columns.into_iter().map(row).collect());
     }
-    Ok(rows)
+    Ok(())
 }

@@ -2,7 +2,6 @@
 
 use catalog::{
     error::SqlResult,
-    name::PG_CATALOG,
     oids,
     system_table::{SystemTable, int2, oid, text},
 };
@@ -13,9 +12,8 @@ use pg::{
 
 use crate::{functions::definitions::default_placeholder, scan::Selection};
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_attrdef");
     let mut push = |own_oid: u32, relation: u32, number: i16, position: usize| {
         let tree = text(default_placeholder(relation, position));
         rows.push(&[("oid", oid(own_oid)), ("adrelid", oid(relation)), ("adnum", int2(number)), ("adbin", tree)]);
@@ -36,5 +34,5 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
             push(view.part_oid(&Part::Default(column.number)), relation.oid, column.number, position);
         }
     }
-    Ok(rows)
+    Ok(())
 }

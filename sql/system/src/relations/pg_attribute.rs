@@ -17,41 +17,40 @@ use pg::Value;
 
 use crate::scan::Selection;
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
     for table in selection.tables() {
         let mut next = 1;
         for (_, column) in table.visible() {
             for number in next..column.id {
-                push_dropped(&mut rows, table.id, number);
+                push_dropped(rows, table.id, number);
             }
-            push_column(&mut rows, snapshot, table, column);
+            push_column(rows, snapshot, table, column);
             next = column.id + 1;
         }
         for number in next..table.next_column_id {
-            push_dropped(&mut rows, table.id, number);
+            push_dropped(rows, table.id, number);
         }
 
-        push_templates(&mut rows, table.id, &SYSTEM_COLUMNS);
+        push_templates(rows, table.id, &SYSTEM_COLUMNS);
         for index in indexes::of(table) {
-            push_index(&mut rows, table, &index);
+            push_index(rows, table, &index);
         }
         if let Some(toast) = ToastTable::of(table) {
-            push_toast(&mut rows, toast);
+            push_toast(rows, toast);
         }
     }
 
     for sequence in selection.sequences() {
-        push_templates(&mut rows, sequence.id, &OF_SEQUENCE);
-        push_templates(&mut rows, sequence.id, &SYSTEM_COLUMNS);
+        push_templates(rows, sequence.id, &OF_SEQUENCE);
+        push_templates(rows, sequence.id, &SYSTEM_COLUMNS);
     }
 
     for relation in selection.relations()? {
-        push_columns_of(&mut rows, &relation);
+        push_columns_of(rows, &relation);
     }
 
-    Ok(rows)
+    Ok(())
 }
 
 /// Adds the columns of a view or a composite type.

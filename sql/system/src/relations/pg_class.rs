@@ -22,11 +22,10 @@ use pg::Value;
 
 use crate::scan::Selection;
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
     for table in selection.tables() {
-        push_table(&mut rows, snapshot, table);
+        push_table(rows, snapshot, table);
     }
 
     for sequence in selection.sequences() {
@@ -40,7 +39,7 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
         };
         // As in PostgreSQL, a sequence has three columns: last_value, log_cnt and is_called.
         let relation = PgClassRow { oid, name, namespace, kind: "S", column_count: 3, ..PgClassRow::default() };
-        push_relation(&mut rows, &PgClassRow { persistence, ..relation });
+        push_relation(rows, &PgClassRow { persistence, ..relation });
     }
 
     for relation in selection.relations()? {
@@ -50,7 +49,7 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
         let mut users = object.iter().flat_map(|object| snapshot.attached_to(object.id));
 
         push_relation(
-            &mut rows,
+            rows,
             &PgClassRow {
                 oid: relation.oid,
                 name: &relation.name,
@@ -67,7 +66,7 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
         rows.amend(&[("reltype", oid(relation.row_type))]);
     }
 
-    Ok(rows)
+    Ok(())
 }
 
 /// Adds the row of a view in the schema `flaredb`. Such a view has no query, and so no rule.

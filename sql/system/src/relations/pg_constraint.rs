@@ -6,7 +6,6 @@ use catalog::{
     descriptor::{PRIMARY_INDEX, TemporalKey, annotation::AnnotationKind, foreign_key::Deferral},
     error::SqlResult,
     indexes::exclusions,
-    name::PG_CATALOG,
     oids,
     system_table::{SystemTable, int2, oid, text, truth},
     types::Datum,
@@ -16,15 +15,14 @@ use pg::catalog::{Catalog, Trigger};
 
 use crate::{functions::expression_placeholder, scan::Selection};
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
     for table in selection.tables() {
-        push_index_constraints(&mut rows, snapshot, table);
+        push_index_constraints(rows, snapshot, table);
         for check in &table.checks {
             let id = check.id;
             let parents = snapshot.parents_with_check(table, &check.name);
-            push_constraint(&mut rows, snapshot, table, (id, &check.name), "c");
+            push_constraint(rows, snapshot, table, (id, &check.name), "c");
             rows.amend(&[
                 ("convalidated", truth(!check.not_valid)),
                 ("conenforced", truth(check.enforced)),
@@ -38,7 +36,7 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
 
         for constraint in table.not_nulls() {
             let parents = snapshot.parents_with_not_null(table, &table.columns[constraint.at].name);
-            push_constraint(&mut rows, snapshot, table, (oids::not_null(table, constraint.at), constraint.name), "n");
+            push_constraint(rows, snapshot, table, (oids::not_null(table, constraint.at), constraint.name), "n");
             rows.amend(&[
                 ("convalidated", truth(!constraint.not_valid)),
                 ("coninhcount", int2(parents as i16)),
@@ -53,16 +51,16 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
         for key in &table.foreign_keys {
             let Some(parent) = snapshot.by_id(key.parent) else { continue };
             let above = snapshot.inherited_key(table, key).map(|(_, above)| above.id);
-            push_foreign_key(&mut rows, snapshot, table, parent, key, above);
+            push_foreign_key(rows, snapshot, table, parent, key, above);
         }
         for constraint in snapshot.partition_constraints(table) {
             let key = ForeignKeyDescriptor { id: constraint.id, ..snapshot.constraint_within(constraint.key, table)? };
-            push_foreign_key(&mut rows, snapshot, constraint.child, table, &key, Some(constraint.parent_id));
+            push_foreign_key(rows, snapshot, constraint.child, table, &key, Some(constraint.parent_id));
         }
     }
 
-    push_object_constraints(&mut rows, selection)?;
-    Ok(rows)
+    push_object_constraints(rows, selection)?;
+    Ok(())
 }
 
 /// Adds the constraints of constraint triggers and of domains.

@@ -19,16 +19,15 @@ use crate::{
     scan::Selection,
 };
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
     for table in selection.tables() {
         for index in indexes::of(table) {
-            push_index(&mut rows, snapshot, table, &index);
+            push_index(rows, snapshot, table, &index);
         }
     }
-    push_toast_indexes(&mut rows, selection.tables().filter_map(|table| ToastTable::of(table)));
-    Ok(rows)
+    push_toast_indexes(rows, selection.tables().filter_map(|table| ToastTable::of(table)));
+    Ok(())
 }
 
 /// The rows for the indexes of PostgreSQL's system tables.

@@ -3,16 +3,14 @@
 use catalog::{
     dependency::partition_members,
     error::SqlResult,
-    name::PG_CATALOG,
     system_table::{SystemTable, int4, oid, truth},
 };
 use pg::catalog::PG_CLASS;
 
 use crate::scan::Selection;
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_inherits");
     let mut push = |child: u32, parent: u32, number: i32| {
         rows.push(&[
             ("inhrelid", oid(child)),
@@ -30,5 +28,5 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
             push(member.own.oid, member.above.oid, 1);
         }
     }
-    Ok(rows)
+    Ok(())
 }

@@ -3,16 +3,14 @@
 use catalog::{
     ColumnDescriptor,
     error::SqlResult,
-    name::PG_CATALOG,
     system_table::{SystemTable, int2, oid, text},
     types::Datum,
 };
 
 use crate::{functions::expression_placeholder, scan::Selection};
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_partitioned_table");
     for table in selection.tables().filter(|table| table.family.partitioned_by.is_some()) {
         let Some(key) = snapshot.partition_key(table)? else { continue };
         let positions = key.columns();
@@ -38,5 +36,5 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
             ("partexprs", if positions.contains(&0) { text(expression_placeholder(table.id)) } else { Datum::Null }),
         ]);
     }
-    Ok(rows)
+    Ok(())
 }

@@ -3,7 +3,6 @@
 use catalog::{
     Object,
     error::SqlResult,
-    name::PG_CATALOG,
     system_table::{SystemTable, oid, text, truth},
 };
 use pg::{
@@ -13,9 +12,8 @@ use pg::{
 
 use crate::scan::Selection;
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_rewrite");
     let has_query = |object: &&Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
     for view in selection.objects().filter(has_query) {
         rows.push(&[
@@ -42,7 +40,7 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
             ("ev_qual", text("<>")),
         ]);
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// Returns a view's query in PostgreSQL's node format, reduced to the origin of each output column. PostgREST reads

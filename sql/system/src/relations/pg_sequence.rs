@@ -2,14 +2,12 @@
 
 use catalog::{
     error::SqlResult,
-    name::PG_CATALOG,
     system_table::{SystemTable, int8, oid, truth},
 };
 
 use crate::scan::Selection;
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_sequence");
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     for sequence in selection.sequences() {
         let options = sequence.options;
         rows.push(&[
@@ -23,5 +21,5 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
             ("seqcycle", truth(options.cycle)),
         ]);
     }
-    Ok(rows)
+    Ok(())
 }

@@ -4,7 +4,7 @@ use analyzer::{
     Place,
     deparse::{Deparser, Rows},
 };
-use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
+use catalog::{CatalogSnapshot, error::SqlResult, oids::OWNER, system_table::SystemTable};
 use pg::catalog::Statistics;
 
 use crate::{
@@ -13,16 +13,15 @@ use crate::{
     scan::Selection,
 };
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut table = SystemTable::of(PG_CATALOG, "pg_statistic_ext");
     for statistics in selection.rows::<Statistics>()? {
         let mut keys = user_objects::column_numbers(snapshot, statistics.relation, &statistics.columns);
         keys.sort_unstable();
         let expressions =
             (!statistics.expressions.is_empty()).then(|| crate::functions::expression_placeholder(statistics.oid));
         let kinds = array(statistics.kinds.iter().copied());
-        table.extend(vec![row![
+        rows.extend(vec![row![
             statistics.oid,
             statistics.relation,
             &statistics.name,
@@ -34,7 +33,7 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
             expressions
         ]]);
     }
-    Ok(table)
+    Ok(())
 }
 
 /// Returns the texts of a statistics object's expressions.

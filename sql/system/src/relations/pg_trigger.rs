@@ -3,7 +3,6 @@
 use catalog::{
     descriptor::foreign_key::Deferral,
     error::SqlResult,
-    name::PG_CATALOG,
     system_table::{SystemTable, int2, oid, text, truth},
 };
 use pg::{Value, catalog::Trigger};
@@ -16,9 +15,8 @@ use crate::{
     scan::Selection,
 };
 
-pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
+pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
-    let mut rows = SystemTable::of(PG_CATALOG, "pg_trigger");
     for (trigger, parent) in
         selection.rows::<Trigger>()?.iter().flat_map(|trigger| snapshot.with_trigger_copies(trigger))
     {
@@ -47,8 +45,8 @@ pub fn rows(selection: Selection<'_>) -> SqlResult<SystemTable> {
         ]]);
     }
 
-    push_internal(&mut rows, selection);
-    Ok(rows)
+    push_internal(rows, selection);
+    Ok(())
 }
 
 fn push_internal(rows: &mut SystemTable, selection: Selection<'_>) {

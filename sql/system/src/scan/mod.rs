@@ -91,7 +91,7 @@ impl BuiltinRows {
     }
 }
 
-pub(crate) type BuildRows = fn(Selection<'_>) -> SqlResult<SystemTable>;
+pub(crate) type BuildRows = fn(&mut SystemTable, Selection<'_>) -> SqlResult<()>;
 
 /// A system table with [keys](catalog::system_table::keys).
 pub(crate) struct KeyedTable {
@@ -192,7 +192,8 @@ impl KeyedSource {
     fn build(&self, ids: &[u32], host: &dyn ScanHost) -> SqlResult<Arc<SystemTable>> {
         let selection = Selection { snapshot: &self.snapshot, ids };
         let build = || {
-            let mut rows = crate::with_catalog(&self.snapshot, || (self.table.build)(selection))?;
+            let mut rows = SystemTable::of(catalog::name::PG_CATALOG, self.table.name);
+            crate::with_catalog(&self.snapshot, || (self.table.build)(&mut rows, selection))?;
             privileges::fill(&self.snapshot, self.table.name, &mut rows);
             SqlResult::Ok(rows)
         };

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use catalog::{CatalogSnapshot, Object, Sequence, Table, error::SqlResult, role::protection::Policy};
+use catalog::{
+    CatalogSnapshot, Object, Sequence, Table, error::SqlResult, role::protection::Policy, system_table::SystemTable,
+};
 use pg::{
-    ObjectKind,
+    ObjectKind, Value,
     catalog::{CatalogRow, Relation, Type, extension_types},
     oids::{drawn_after, is_user_defined},
 };
@@ -52,6 +54,12 @@ impl<'a> Selection<'a> {
     /// Returns the typed rows of one kind in the objects, the oldest first.
     pub fn rows<R: CatalogRow>(self) -> SqlResult<Vec<Arc<R>>> {
         rows_in(self.snapshot, self.objects().filter(|object| self.snapshot.may_have_rows(object, R::CLASS)))
+    }
+
+    /// Adds a row to `table` for each typed row of one kind.
+    pub fn add_rows<R: CatalogRow>(self, table: &mut SystemTable, convert: impl Fn(&R) -> Vec<Value>) -> SqlResult<()> {
+        table.extend(self.rows::<R>()?.iter().map(|row| convert(row)).collect());
+        Ok(())
     }
 
     /// Returns the types of CREATE TYPE and CREATE DOMAIN, with their arrays and multiranges.
