@@ -18,8 +18,6 @@ use catalog::{
 };
 use pg::{Address, Value};
 
-pub use catalog::indexes::order_words;
-
 pub(crate) use self::definitions::{condition_placeholder, expression_placeholder};
 pub use self::table_definitions::{index_definition, index_parameters, primary_key_definition, unique_definition};
 use crate::{

@@ -7,9 +7,10 @@ use catalog::{
     oids,
     system_table::{SystemTable, int4, oid, text},
 };
-use pg::{ObjectKind, Value, catalog::PG_NAMESPACE};
+use pg::{ObjectKind, catalog::PG_NAMESPACE};
 
 use super::privileges;
+use crate::row::row;
 
 pub fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     for (schema, privileges) in [
@@ -51,13 +52,8 @@ fn add_member(rows: &mut SystemTable, snapshot: &CatalogSnapshot, member: &Membe
         let mut acl = acl.clone();
         acl.items.retain(|item| exists(item.grantee) && exists(item.grantor));
         for address in snapshot.addresses(member.id)? {
-            rows.extend(vec![vec![
-                Value::Oid(address.oid),
-                Value::Oid(address.class),
-                Value::Int4(column.cast_signed()),
-                Value::Char(b'e'),
-                privileges::shown(snapshot, Some(&acl)),
-            ]]);
+            let privileges = privileges::shown(snapshot, Some(&acl));
+            rows.extend(vec![row![address.oid, address.class, column.cast_signed(), b'e', privileges]]);
         }
     }
     Ok(())

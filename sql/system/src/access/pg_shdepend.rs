@@ -12,11 +12,7 @@ use catalog::{
 use pg::catalog::PG_SUBSCRIPTION;
 
 use super::pg_default_acl;
-
-/// `pg_class.oid` of `pg_authid`.
-const PG_AUTHID: u32 = 1260;
-/// `pg_class.oid` of `pg_database`.
-const PG_DATABASE: u32 = 1262;
+use crate::object_address::{PG_AUTHID, PG_DATABASE};
 
 type ProtectedObjects = Vec<(Securable, Arc<Protection>)>;
 

@@ -13,11 +13,13 @@ use catalog::{
 use pg::{
     Address, Value,
     authority::Authority,
-    catalog::{PG_ATTRDEF, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_TYPE},
+    catalog::{
+        PG_ATTRDEF, PG_CAST, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_TYPE,
+    },
 };
 
 use super::{
-    DEFAULT_ACL_KINDS, NAMED_KINDS, NamedObjectKind, PG_CAST, PG_DEFAULT_ACL, PG_LARGEOBJECT, Row, class_of,
+    DEFAULT_ACL_KINDS, NAMED_KINDS, NamedObjectKind, PG_DEFAULT_ACL, PG_LARGEOBJECT, Row, class_of,
     invalid_parameter_error,
 };
 

@@ -24,12 +24,11 @@ pub use self::lookup::resolve;
 
 /// `pg_class.oid` of `pg_largeobject`. Large objects are not in the catalog, so the caller must check that one exists.
 pub const PG_LARGEOBJECT: u32 = 2613;
+pub(crate) const PG_AUTHID: u32 = 1260;
 const PG_AUTH_MEMBERS: u32 = 1261;
+pub(crate) const PG_DATABASE: u32 = 1262;
 const PG_PARAMETER_ACL: u32 = 6243;
 const PG_USER_MAPPING: u32 = 1418;
-const PG_AMOP: u32 = 2602;
-const PG_AMPROC: u32 = 2603;
-const PG_CAST: u32 = 2605;
 const PG_TRANSFORM: u32 = 3576;
 
 /// A kind of object whose name, with its schema if it has one, is unique.

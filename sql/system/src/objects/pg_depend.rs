@@ -14,7 +14,7 @@ use pg::{
     oids::PLPGSQL,
 };
 
-use crate::{relations::internal_objects, scan::Selection};
+use crate::{object_address::address_values, relations::internal_objects, scan::Selection};
 
 pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     let snapshot = selection.snapshot;
@@ -23,9 +23,7 @@ pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<(
         .chain(internal_objects::dependencies(selection));
     let dependencies = dependencies.chain(of_type_members(selection)?).chain(implied_dependencies(selection)?);
     for Dependency { dependent, referenced, kind } in dependencies {
-        let address =
-            |address: Address| [Value::Oid(address.class), Value::Oid(address.oid), Value::Int4(address.column as i32)];
-        let row = [dependent, referenced].into_iter().flat_map(address).chain([Value::Char(kind.code() as u8)]);
+        let row = [dependent, referenced].into_iter().flat_map(address_values).chain([Value::Char(kind.code() as u8)]);
         rows.extend(vec![row.collect()]);
     }
     Ok(())

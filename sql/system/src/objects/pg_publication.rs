@@ -13,8 +13,8 @@ use catalog::{
 use pg::{ObjectKind, Value};
 
 use crate::{
-    access::privileges,
     functions::definitions::{expand, filter_placeholder},
+    row::{array, row, vector},
     scan::Selection,
 };
 
@@ -40,8 +40,7 @@ pub fn add_rows(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult
 pub(crate) fn schemas(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<()> {
     for member in selection.of_kind(ObjectKind::PublishedSchema) {
         let Some(&publication) = member.objects.first() else { continue };
-        let row = [member.id, publication, oids::schema_of(selection.snapshot, &member.schema)];
-        rows.extend(vec![row.map(Value::Oid).to_vec()]);
+        rows.extend(vec![row![member.id, publication, oids::schema_of(selection.snapshot, &member.schema)]]);
     }
     Ok(())
 }
@@ -53,9 +52,8 @@ pub(crate) fn relations(rows: &mut SystemTable, selection: Selection<'_>) -> Sql
         let Some(table) = member.tables.first().and_then(|id| selection.snapshot.by_id(*id)) else { continue };
         let Some(listed) = member.published_table() else { continue };
 
-        let ids = [member.id, publication, table.id].map(Value::Oid);
-        let filter = filter_tree(table, Some(listed)).map_or(Value::Null, Value::Text);
-        rows.extend(vec![ids.into_iter().chain([filter, column_numbers(&listed.columns)]).collect()]);
+        let filter = filter_tree(table, Some(listed));
+        rows.extend(vec![row![member.id, publication, table.id, filter, column_numbers(&listed.columns)]]);
     }
     Ok(())
 }
@@ -64,19 +62,10 @@ pub(crate) fn relations(rows: &mut SystemTable, selection: Selection<'_>) -> Sql
 pub fn tables(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
     for (publication, parameters) in snapshot.publications() {
         for (table, listed) in snapshot.published_tables(publication) {
-            let names = Vec::from_iter(
-                table
-                    .visible()
-                    .filter(|(_, column)| parameters.sends(column, listed))
-                    .map(|(_, column)| column.name.clone()),
-            );
-            let columns = if names.is_empty() { Value::Null } else { privileges::array(names.into_iter()) };
-            let filter = filter_tree(table, listed)
-                .map_or(Ok(None), |tree| expand(snapshot, &tree))?
-                .map_or(Value::Null, Value::Text);
-
-            let names = [&publication.name, &table.schema, &table.name].map(|name| Value::Text(name.clone()));
-            rows.extend(vec![names.into_iter().chain([columns, filter]).collect()]);
+            let columns = table.visible().filter(|(_, column)| parameters.sends(column, listed));
+            let columns = array(columns.map(|(_, column)| &column.name));
+            let filter = filter_tree(table, listed).map_or(Ok(None), |tree| expand(snapshot, &tree))?;
+            rows.extend(vec![row![&publication.name, &table.schema, &table.name, columns, filter]]);
         }
     }
     Ok(())
@@ -93,12 +82,7 @@ pub fn tables_of(snapshot: &CatalogSnapshot, names: &[&str]) -> SqlResult<pg::Ro
         for (table, listed) in snapshot.published_tables(object) {
             let columns = table.visible().filter(|(_, column)| publication.sends(column, listed));
             let columns = column_numbers(&Vec::from_iter(columns.map(|(_, column)| column.id)));
-            let publication_oid = Value::Oid(object.id);
-            let table_oid = Value::Oid(table.id);
-            rows.push((
-                table.id,
-                vec![publication_oid, table_oid, columns, filter_tree(table, listed).map_or(Value::Null, Value::Text)],
-            ));
+            rows.push((table.id, row![object.id, table.id, columns, filter_tree(table, listed)]));
             published.insert(table.id);
         }
     }
@@ -110,11 +94,7 @@ pub fn tables_of(snapshot: &CatalogSnapshot, names: &[&str]) -> SqlResult<pg::Ro
 
 /// Returns the ids of columns as an `int2vector`, or NULL if there are none.
 fn column_numbers(ids: &[u32]) -> Value {
-    if ids.is_empty() {
-        return Value::Null;
-    }
-    let numbers = ids.iter().map(|id| Some(Value::Int2(*id as i16))).collect();
-    Value::Array(Box::new(pg::Array::vector(numbers)))
+    if ids.is_empty() { Value::Null } else { vector(ids.iter().map(|id| *id as i16)) }
 }
 
 /// Returns the row filter in the form that `pg_get_expr` takes.

@@ -6,10 +6,7 @@ use catalog::{
     system_table::{SystemTable, oid, text},
 };
 
-/// `pg_class.oid` of `pg_authid`.
-const PG_AUTHID: u32 = 1260;
-/// `pg_class.oid` of `pg_database`.
-const PG_DATABASE: u32 = 1262;
+use crate::object_address::{PG_AUTHID, PG_DATABASE};
 
 /// Returns the comment on the row with this oid in the shared system table `table`.
 pub fn comment<'a>(snapshot: &'a CatalogSnapshot, table: &str, oid: u32) -> Option<&'a str> {

@@ -12,6 +12,7 @@ use catalog::{
 use pg::{
     Address, ObjectKind, Value,
     catalog::{Catalog, Comment, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_POLICY, PG_PROC},
+    oids::PLPGSQL,
 };
 
 use crate::{
@@ -22,8 +23,6 @@ use crate::{
 
 /// `pg_extension.oid` of PL/pgSQL.
 pub const PLPGSQL_EXTENSION: u32 = 13_559;
-/// `pg_language.oid` of PL/pgSQL.
-const PLPGSQL_LANGUAGE: u32 = 13_708;
 /// The comment on the schema `public` in a new database.
 const PUBLIC_COMMENT: &str = "standard public schema";
 
@@ -63,10 +62,7 @@ pub fn builtin_description(object: u32, class: Option<u32>, column: i64) -> Opti
     let mut rows = POSITIONS_BY_OBJECT.get(&Some(object))?.iter().map(|at| &BUILTIN_DESCRIPTIONS[*at]);
     let is_it =
         |row: &&Vec<Value>| class.is_none_or(|class| row[1] == Value::Oid(class)) && row[2].as_i64() == Some(column);
-    match rows.find(is_it)?.get(3)? {
-        Value::Text(text) => Some(text.clone()),
-        _ => None,
-    }
+    rows.find(is_it)?.get(3)?.as_str().map(str::to_owned)
 }
 
 /// Returns the `attnum` of each of these columns of a relation.
@@ -80,7 +76,7 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: u32) -> SqlResult<Vec<Descr
     let owner = snapshot.owner_of(oid).unwrap_or(GENERAL);
     let notes = snapshot.attached_to(owner).filter(|object| object.kind == ObjectKind::Note);
     let mut ids = Vec::from_iter(notes.map(|note| note.id));
-    if owner != GENERAL || [oids::PUBLIC_NAMESPACE, PLPGSQL_EXTENSION, PLPGSQL_LANGUAGE].contains(&oid) {
+    if owner != GENERAL || [oids::PUBLIC_NAMESPACE, PLPGSQL_EXTENSION, PLPGSQL].contains(&oid) {
         ids.push(owner);
     }
     descriptions_in(Selection { snapshot, ids: &ids })
@@ -108,7 +104,7 @@ pub(crate) fn descriptions_in(selection: Selection<'_>) -> SqlResult<Vec<Descrip
         descriptions.extend(policy.comment.as_ref().map(|text| description(policy.id, PG_POLICY, text)));
     }
     if selection.has_general_rows() {
-        let language = [(PLPGSQL_EXTENSION, PG_EXTENSION), (PLPGSQL_LANGUAGE, PG_LANGUAGE)];
+        let language = [(PLPGSQL_EXTENSION, PG_EXTENSION), (PLPGSQL, PG_LANGUAGE)];
         descriptions.extend(initial_schema_description(snapshot));
         descriptions.extend(language.map(|(oid, class)| description(oid, class, "PL/pgSQL procedural language")));
     }

@@ -13,10 +13,8 @@ use catalog::{
 use memory::check_room;
 use pg::Value;
 
-use crate::access::privileges;
+use crate::{access::privileges, object_address::PG_AUTHID, row::row};
 
-/// `pg_class.oid` of `pg_authid`.
-const PG_AUTHID: u32 = 1260;
 /// A scan of `pg_largeobject` holds all rows in memory. It checks for room each time it has grown by this many bytes.
 const MEMORY_CHECK_BYTES: usize = 8 << 20;
 /// The memory that a row of `pg_largeobject` takes besides its data, in bytes.
@@ -26,11 +24,7 @@ const ROW_BYTES: usize = 128;
 pub async fn metadata(objects: &LargeObjects, snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut table = SystemTable::of(PG_CATALOG, "pg_largeobject_metadata");
     for (oid, metadata) in objects.list(|_| true).await? {
-        table.extend(vec![vec![
-            Value::Oid(oid),
-            Value::Oid(metadata.owner),
-            privileges::shown(snapshot, metadata.acl.as_ref()),
-        ]]);
+        table.extend(vec![row![oid, metadata.owner, privileges::shown(snapshot, metadata.acl.as_ref())]]);
     }
     Ok(table)
 }
@@ -70,10 +64,8 @@ pub async fn role_dependencies(objects: &LargeObjects, database: u32) -> SqlResu
     let mut rows = Vec::new();
     for (oid, metadata) in objects.list(|metadata| !roles_of(metadata).is_empty()).await? {
         for role in roles_of(&metadata) {
-            let [database, class, object, role_class, user] =
-                [database, PG_LARGEOBJECT, oid, PG_AUTHID, role].map(Value::Oid);
-            let kind = Value::Char(if role == metadata.owner { b'o' } else { b'a' });
-            rows.push(vec![database, class, object, Value::Int4(0), role_class, user, kind]);
+            let kind = if role == metadata.owner { b'o' } else { b'a' };
+            rows.push(row![database, PG_LARGEOBJECT, oid, 0i32, PG_AUTHID, role, kind]);
         }
     }
     Ok(rows)

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use catalog::{Table, error::SqlResult, indexes, oids, role::acl, system_table::SystemTable, types::PgType};
-use pg::{Array, SessionSnapshot, Value};
+use pg::{SessionSnapshot, Value};
 use table::statistics::{
     self,
     column::ColumnRecord,
@@ -12,7 +12,7 @@ use table::statistics::{
 };
 
 use super::PAGE_BYTES;
-use crate::scan::Selection;
+use crate::{row::array, scan::Selection};
 
 /// Fills in `reltuples` and `relpages` in the rows of `pg_class` for the selected tables that ANALYZE has sampled.
 pub async fn fill_sizes(pg_class: &mut SystemTable, selection: Selection<'_>, client: &kv::Client) -> SqlResult<()> {
@@ -45,12 +45,6 @@ pub async fn fill_sizes(pg_class: &mut SystemTable, selection: Selection<'_>, cl
         }
     }
     Ok(())
-}
-
-/// Returns a one-dimensional array, or NULL if there are no values.
-pub(super) fn array_or_null(values: impl Iterator<Item = Value>) -> Value {
-    let values = Vec::from_iter(values.map(Some));
-    if values.is_empty() { Value::Null } else { Value::Array(Box::new(Array::one(values))) }
 }
 
 /// The distribution of a column or an expression, as the system tables show it.
@@ -88,7 +82,7 @@ impl DistributionColumns {
                 session_snapshot,
             )
         };
-        let floats = |numbers: &[f32]| array_or_null(numbers.iter().copied().map(Value::Float4));
+        let floats = |numbers: &[f32]| array(numbers.iter().copied());
         let elements = match (&distribution.elements, element_type(type_and_collation.0)) {
             (Some(element_statistics), Some(element)) => [
                 pg::aggregate::value_list(element, decode(&element_statistics.values, element)?, session_snapshot)?,
@@ -128,7 +122,7 @@ impl DistributionColumns {
     pub fn catalog_row(self, relation: u32, number: i16, inherited: bool) -> Vec<Value> {
         const SLOTS: usize = 5;
         let (equal, less) = pg::statistics::comparison_operators(self.type_and_collation.0);
-        let correlation = array_or_null(self.correlation.into_iter().map(Value::Float4));
+        let correlation = array(self.correlation);
         let element = element_type(self.type_and_collation.0);
         let equal_elements = element.map_or(0, |element_oid| pg::statistics::comparison_operators(element_oid).0);
         let [elements, element_frequencies, count_histogram] = self.element_stats;

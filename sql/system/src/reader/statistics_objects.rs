@@ -15,7 +15,8 @@ use table::statistics::{
     object::{Definition, ObjectStatistics},
 };
 
-use super::statistics::{DistributionColumns, array_or_null};
+use super::statistics::DistributionColumns;
+use crate::row::array;
 
 /// The system table that only superusers may read. The two views show a table's data to its owner.
 const DATA: &str = "pg_statistic_ext_data";
@@ -169,7 +170,7 @@ impl StatisticsObjectData<'_> {
             counts,
             dependencies,
             if items.is_empty() { Value::Null } else { mcv_list(&items) },
-            array_or_null(expressions.map(|fields| pg::statistics::row(types.clone(), fields))),
+            array(expressions.map(|fields| pg::statistics::row(types.clone(), fields))),
         ])
     }
 
@@ -192,17 +193,14 @@ impl StatisticsObjectData<'_> {
             if values.is_empty() { Value::Null } else { Value::Array(Box::new(Array { dims: dims.into(), values })) }
         };
 
-        row.extend(
-            [&definition.columns, &definition.expressions]
-                .map(|texts| array_or_null(texts.iter().cloned().map(Value::Text))),
-        );
-        row.extend([array_or_null(definition.kinds.iter().copied().map(Value::Char)), Value::Bool(self.inherited)]);
+        row.extend([array(&definition.columns), array(&definition.expressions)]);
+        row.extend([array(definition.kinds.iter().copied()), Value::Bool(self.inherited)]);
         row.extend(self.ndistinct_and_dependencies());
         row.extend([
             matrix(|value| value.clone().map(Value::Text)),
             matrix(|value| Some(Value::Bool(value.is_none()))),
-            array_or_null(items.iter().map(|item| Value::Float8(item.frequency))),
-            array_or_null(items.iter().map(|item| Value::Float8(item.base_frequency))),
+            array(items.iter().map(|item| Value::Float8(item.frequency))),
+            array(items.iter().map(|item| Value::Float8(item.base_frequency))),
         ]);
         Ok(row)
     }

@@ -4,14 +4,11 @@
 use catalog::{Address, CatalogSnapshot, name::PG_CATALOG, toast::ToastTable};
 use pg::{
     Dependency, DependencyKind,
-    catalog::{PG_CLASS, PG_CONSTRAINT},
+    catalog::{PG_CLASS, PG_CONSTRAINT, PG_TRIGGER},
 };
 
 use super::internal_triggers;
 use crate::scan::Selection;
-
-/// The oid of `pg_trigger`.
-const TRIGGERS: u32 = 2620;
 
 /// Returns the rows of `pg_depend` for the internal objects of the selected tables.
 pub(crate) fn dependencies(selection: Selection<'_>) -> Vec<Dependency> {
@@ -20,7 +17,7 @@ pub(crate) fn dependencies(selection: Selection<'_>) -> Vec<Dependency> {
     for table in selection.tables() {
         for trigger in internal_triggers::of(selection.snapshot, table) {
             let constraint = Address::new(PG_CONSTRAINT, trigger.constraint);
-            add(Address::new(TRIGGERS, trigger.oid), DependencyKind::Internal, constraint);
+            add(Address::new(PG_TRIGGER, trigger.oid), DependencyKind::Internal, constraint);
         }
 
         let Some(toast) = ToastTable::of(table) else { continue };
@@ -49,7 +46,7 @@ fn describe_system_relation(catalog: &CatalogSnapshot, address: Address) -> Opti
 /// Describes an internal object or a system relation as `pg_describe_object` does. Returns `None` for any other
 /// address.
 pub(crate) fn description(catalog: &CatalogSnapshot, address: Address) -> Option<String> {
-    if address.class == TRIGGERS {
+    if address.class == PG_TRIGGER {
         let trigger = internal_triggers::with_oid(catalog, address.oid)?;
         return Some(format!("trigger {} on {}", trigger.name(), catalog.described(trigger.table.address())));
     }
