@@ -13,12 +13,10 @@ use replication::{
     slots::{
         PLUGIN, SlotStatus,
         record::{Slot, age},
-        statuses,
     },
 };
 
 use super::{
-    View,
     rows::int_datum,
     sessions::{can_see_activity, client_columns, timestamp_datum},
 };
@@ -27,23 +25,8 @@ pub(super) fn lsn_datum(lsn: u64) -> Datum {
     if lsn == 0 { Datum::Null } else { text(Lsn(lsn).to_string()) }
 }
 
-/// Adds a row for each slot to one of the two views about slots.
-pub(super) async fn add_slot_rows(
-    rows: &mut SystemTable,
-    view: View,
-    client: &kv::Client,
-    catalog: &CatalogSnapshot,
-) -> SqlResult<()> {
-    for status in statuses(client, catalog).await? {
-        match view {
-            View::SlotStatistics => statistics(rows, &status.record),
-            _ => add_slot_row(rows, &status),
-        }
-    }
-    Ok(())
-}
-
-fn add_slot_row(rows: &mut SystemTable, status: &SlotStatus) {
+/// Adds a slot's row of `pg_replication_slots`.
+pub(super) fn add_slot_row(rows: &mut SystemTable, status: &SlotStatus) {
     let slot = &status.record;
     rows.push(&[
         ("slot_name", text(&slot.name)),

@@ -21,7 +21,6 @@ use table::codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visi
 
 use super::{
     View, locks,
-    replication::add_slot_rows,
     sessions::{self, LockOwners},
 };
 
@@ -84,7 +83,14 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             }
         }
         View::StashedAdvice => super::statements::add_stash_rows(&mut rows, catalog)?,
-        View::ReplicationSlots | View::SlotStatistics => add_slot_rows(&mut rows, view, client, catalog).await?,
+        View::ReplicationSlots | View::SlotStatistics => {
+            for status in replication::slots::statuses(client, catalog).await? {
+                match view {
+                    View::SlotStatistics => super::replication::statistics(&mut rows, &status.record),
+                    _ => super::replication::add_slot_row(&mut rows, &status),
+                }
+            }
+        }
         View::PreparedTransactions => super::prepared::add_rows(&mut rows, client, catalog).await?,
         View::Senders => super::replication::add_sender_rows(&mut rows, client, catalog).await?,
         View::NamespaceGrants => add_namespace_grant_rows(&mut rows, catalog.roles()),

@@ -8,7 +8,7 @@ use std::{
 use catalog::{
     CatalogSnapshot,
     role::READ_ALL_STATS,
-    system_table::{SystemTable, int4, text},
+    system_table::{SystemTable, int4, oid, text},
     types::Datum,
 };
 use proto::{
@@ -45,14 +45,9 @@ impl LockOwners {
         self.pids.get(&transaction).map_or(Datum::Null, |pid| int4(*pid as i32))
     }
 
-    /// Returns the oid of the database of the session with this process id; NULL if that session has just ended.
-    pub(super) fn database(&self, pid: u32) -> Datum {
-        self.databases.get(&pid).map_or(Datum::Null, |id| Datum::Oid(*id))
-    }
-
-    /// Like [`LockOwners::database`], for the session that runs `transaction`.
+    /// Like [`LockOwners::pid`], for the oid of that session's database.
     pub(super) fn database_of_txn(&self, transaction: u64) -> Datum {
-        self.pids.get(&transaction).map_or(Datum::Null, |pid| self.database(*pid))
+        self.pids.get(&transaction).and_then(|pid| self.databases.get(pid)).map_or(Datum::Null, |id| Datum::Oid(*id))
     }
 }
 
@@ -169,7 +164,6 @@ pub(super) fn add_progress_row(rows: &mut SystemTable, catalog: &CatalogSnapshot
     };
     let Some(progress) = session.progress.as_ref().filter(is_shown) else { return };
 
-    let oid = |id: u32| Datum::Oid(if id == 0 { 0 } else { id });
     let mut row = vec![
         ("pid", int4(session.pid as i32)),
         ("datid", Datum::Oid(session.database_id)),

@@ -278,39 +278,28 @@ pub(crate) async fn add_subscription_rows(
     Ok(())
 }
 
-/// Returns the state of each subscription of a database.
-pub(crate) async fn subscription_states(
-    client: &Client,
-    catalog: &CatalogSnapshot,
-) -> SqlResult<Vec<SubscriptionStatus>> {
-    let txn = client.begin().await?;
-    let status = |overview: &SubscriptionOverview<'_>, is_running: bool| SubscriptionStatus {
-        name: overview.object.name.clone(),
-        database: catalog.own_database().name,
-        enabled: overview.is_enabled,
-        is_running,
-        tables_copying: overview.tables_copying() as u32,
-        lag: overview.lag(client, &txn),
-        error: overview.report.failure.as_ref().map(|failure| match failure.detail.as_str() {
-            "" => failure.message.clone(),
-            detail => format!("{}: {detail}", failure.message),
-        }),
-    };
-
-    let mut statuses = Vec::new();
-    for overview in SubscriptionOverview::read_all(&txn, catalog).await? {
-        let is_running = overview.pid(client).await?.is_some();
-        statuses.push(status(&overview, is_running));
-    }
-    Ok(statuses)
-}
-
 /// Returns the state of the subscriptions of all databases. Asks no store if there are none.
 pub async fn status_of_all(gateway: &gateway::Gateway) -> SqlResult<Vec<SubscriptionStatus>> {
     let mut all = Vec::new();
     for database in replication::subscription::databases(&gateway.known_catalog()) {
         let catalog = gateway.database_catalog(database.id).await?;
-        all.extend(subscription_states(gateway.client(), &catalog).await?);
+        let client = gateway.client();
+        let txn = client.begin().await?;
+        for overview in SubscriptionOverview::read_all(&txn, &catalog).await? {
+            let is_running = overview.pid(client).await?.is_some();
+            all.push(SubscriptionStatus {
+                name: overview.object.name.clone(),
+                database: catalog.own_database().name,
+                enabled: overview.is_enabled,
+                is_running,
+                tables_copying: overview.tables_copying() as u32,
+                lag: overview.lag(client, &txn),
+                error: overview.report.failure.as_ref().map(|failure| match failure.detail.as_str() {
+                    "" => failure.message.clone(),
+                    detail => format!("{}: {detail}", failure.message),
+                }),
+            });
+        }
     }
     Ok(all)
 }

@@ -6,7 +6,7 @@ use catalog::{
     system_table::{SystemTable, text},
     types::Datum,
 };
-use proto::wire::{ListTasksRequest, StandingTask, gateway_request::Body};
+use proto::wire::{ListTasksRequest, gateway_request::Body};
 use table::codec::key_text::HIDDEN;
 
 use super::{rows::int_datum, sessions::timestamp_datum};
@@ -18,30 +18,25 @@ pub(super) async fn add_task_rows(
     client: &kv::Client,
     catalog: &CatalogSnapshot,
 ) -> SqlResult<()> {
-    for gateway in client.ask_gateways(Body::ListTasks(ListTasksRequest {})).await? {
-        for task in &gateway.tasks {
-            add_task_row(rows, task, catalog.is_superuser());
-        }
+    let gateways = client.ask_gateways(Body::ListTasks(ListTasksRequest {})).await?;
+    for task in gateways.iter().flat_map(|gateway| &gateway.tasks) {
+        let state = match (task.instances, task.restarting) {
+            (0, _) => "idle",
+            (_, 0) => "running",
+            _ => "restarting",
+        };
+        let last_error = if catalog.is_superuser() { task.last_error.as_str() } else { HIDDEN };
+
+        rows.push(&[
+            ("store_id", int_datum(task.store_id)),
+            ("name", text(&task.name)),
+            ("kind", text(if task.is_vital { "vital" } else { "restartable" })),
+            ("state", text(state)),
+            ("is_failing", Datum::Bool(task.is_failing)),
+            ("failures", int_datum(task.failures)),
+            ("last_error", if task.failures == 0 { Datum::Null } else { text(last_error) }),
+            ("last_failure", timestamp_datum(task.failed_us)),
+        ]);
     }
     Ok(())
-}
-
-fn add_task_row(rows: &mut SystemTable, task: &StandingTask, sees_errors: bool) {
-    let state = match (task.instances, task.restarting) {
-        (0, _) => "idle",
-        (_, 0) => "running",
-        _ => "restarting",
-    };
-    let last_error = if sees_errors { task.last_error.as_str() } else { HIDDEN };
-
-    rows.push(&[
-        ("store_id", int_datum(task.store_id)),
-        ("name", text(&task.name)),
-        ("kind", text(if task.is_vital { "vital" } else { "restartable" })),
-        ("state", text(state)),
-        ("is_failing", Datum::Bool(task.is_failing)),
-        ("failures", int_datum(task.failures)),
-        ("last_error", if task.failures == 0 { Datum::Null } else { text(last_error) }),
-        ("last_failure", timestamp_datum(task.failed_us)),
-    ]);
 }

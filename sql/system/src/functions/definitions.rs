@@ -67,18 +67,12 @@ pub(super) const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     }),
     ("pg_get_indexdef", |names, a| text(names.index_definition(&a[0], a.get(1), is_true(a.get(2))))),
     ("pg_get_partition_constraintdef", |names, a| {
-        text(
-            names.table_of(&a[0]).map_or(Ok(None), |table| {
-                names.0.shown_partition_constraint(table, &names.0.display_settings().schemas)
-            }),
-        )
+        let Some(table) = names.table_of(&a[0]) else { return Ok(Datum::Null) };
+        text(names.0.shown_partition_constraint(table, &names.0.display_settings().schemas))
     }),
     ("pg_get_partkeydef", |names, a| {
-        text(
-            names.table_of(&a[0]).map_or(Ok(None), |table| {
-                names.0.shown_partition_key(table, &names.0.display_settings().schemas, false)
-            }),
-        )
+        let Some(table) = names.table_of(&a[0]) else { return Ok(Datum::Null) };
+        text(names.0.shown_partition_key(table, &names.0.display_settings().schemas, false))
     }),
     ("pg_get_ruledef", |names, a| text(names.rule_definition(oid_of(&a[0]), is_true(a.get(1))))),
     ("pg_get_statisticsobjdef", |names, a| {
@@ -164,10 +158,8 @@ impl FunctionCatalog {
         oid: &Datum,
         write: impl FnOnce(&Deparser<'_>, &Statistics) -> pg::Result<String>,
     ) -> SqlResult<Option<String>> {
-        self.rows()
-            .user_row(oid_of(oid))
-            .map(|object| self.deparse(false, |deparser| write(deparser, &object)))
-            .transpose()
+        let Some(object) = self.rows().user_row::<Statistics>(oid_of(oid)) else { return Ok(None) };
+        self.deparse(false, |deparser| write(deparser, &object).map(Some))
     }
 
     fn statistics_expressions(&self, oid: &Datum) -> SqlResult<Datum> {
@@ -201,10 +193,8 @@ impl FunctionCatalog {
         if let Some(trigger) = internal_triggers::with_oid(&self.0, oid) {
             return Ok(Some(trigger.definition(&self.0, pretty)));
         }
-        self.0
-            .trigger_with_oid(oid)
-            .map(|trigger| self.deparse(pretty, |deparser| deparser.trigger_definition(&trigger)))
-            .transpose()
+        let Some(trigger) = self.0.trigger_with_oid(oid) else { return Ok(None) };
+        self.deparse(pretty, |deparser| deparser.trigger_definition(&trigger).map(Some))
     }
 
     /// Deparses a condition over the rows of a table.
@@ -248,11 +238,9 @@ impl FunctionCatalog {
             return Ok(Some(format!("TRIGGER{deferrable}{initially}")));
         }
 
-        Ok(match (self.check_definition(datum, pretty)?, self.constraint_definition(datum, pretty)) {
-            (Some((condition, words)), _) => Some(format!("CHECK ({condition}){words}")),
-            (None, Datum::Null) => None,
-            (None, other) => Some(as_text(&other).to_owned()),
-        })
+        let check =
+            self.check_definition(datum, pretty)?.map(|(condition, words)| format!("CHECK ({condition}){words}"));
+        Ok(check.or_else(|| self.constraint_definition(datum, pretty)))
     }
 
     /// Implements `pg_get_expr`. A text that is no placeholder, such as the bound of a partition, is shown as it is.
@@ -315,11 +303,8 @@ impl FunctionCatalog {
 
     fn condition_of(&self, oid: u32, pretty: bool) -> SqlResult<Option<String>> {
         if let Some((table, index)) = self.expression_index(&Datum::Oid(oid)) {
-            return index
-                .predicate
-                .as_ref()
-                .map(|condition| self.table_condition(table, condition, pretty))
-                .transpose();
+            let Some(condition) = &index.predicate else { return Ok(None) };
+            return self.table_condition(table, condition, pretty).map(Some);
         }
 
         match (self.0.trigger_with_oid(oid), self.rows().relation(oid)) {

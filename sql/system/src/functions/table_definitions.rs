@@ -16,7 +16,7 @@ use catalog::{
     types::Datum,
 };
 
-use super::{FunctionCatalog, as_oid};
+use super::{FunctionCatalog, as_oid, as_text};
 
 impl FunctionCatalog {
     fn table_by_primary_key_oid(
@@ -43,56 +43,46 @@ impl FunctionCatalog {
     }
 
     /// Returns the definition of a table's constraint other than CHECK.
-    pub(super) fn constraint_definition(&self, datum: &Datum, pretty: bool) -> Datum {
+    pub(super) fn constraint_definition(&self, datum: &Datum, pretty: bool) -> Option<String> {
         if let Some(table) = self.table_by_primary_key_oid(datum, oids::primary_constraint) {
-            return Datum::text(primary_key_definition(table));
+            return Some(primary_key_definition(table));
         }
-        if let Some(definition) = as_oid(datum).and_then(crate::relations::system_indexes::constraint_definition) {
-            return Datum::text(definition);
-        }
-
-        if let Some(table) = self.owning_table(datum)
-            && let Some(not_null) =
-                table.not_nulls().find(|not_null| Some(oids::not_null(table, not_null.at)) == as_oid(datum))
-        {
-            let column = quoted(&table.columns[not_null.at].name);
-            let validity = validity_words(true, !not_null.not_valid);
-            return Datum::text(format!("NOT NULL {column}{}{validity}", inheritance_words(not_null.no_inherit)));
+        let oid = as_oid(datum)?;
+        if let Some(definition) = crate::relations::system_indexes::constraint_definition(oid) {
+            return Some(definition);
         }
 
-        if let Some((table, oid)) = self.owning_table(datum).zip(as_oid(datum))
-            && let Some(definition) = catalog::indexes::exclusions::definition(&self.0, table, oid, pretty)
-        {
-            return definition;
+        if let Some(table) = self.owning_table(datum) {
+            if let Some(not_null) = table.not_nulls().find(|not_null| oids::not_null(table, not_null.at) == oid) {
+                let column = quoted(&table.columns[not_null.at].name);
+                let validity = validity_words(true, !not_null.not_valid);
+                return Some(format!("NOT NULL {column}{}{validity}", inheritance_words(not_null.no_inherit)));
+            }
+            if let Some(definition) = catalog::indexes::exclusions::definition(&self.0, table, oid, pretty) {
+                return (!definition.is_null()).then(|| as_text(&definition).to_owned());
+            }
         }
-        if let Some(definition) = self.foreign_key_definition(datum) {
-            return definition;
+        if let Some(definition) = self.foreign_key_definition(oid) {
+            return Some(definition);
         }
 
-        let unique = self.owning_table(datum).and_then(|table| {
-            let is = |index: &&IndexDescriptor| Some(oids::key_constraint(table, index.id)) == as_oid(datum);
-            table.indexes.iter().filter(|index| index.constraint).find(is).map(|index| (table, index))
-        });
-        unique.map_or(Datum::Null, |(table, index)| Datum::text(unique_definition(table, index)))
+        let table = self.owning_table(datum)?;
+        let index =
+            table.indexes.iter().find(|index| index.constraint && oids::key_constraint(table, index.id) == oid)?;
+        Some(unique_definition(table, index))
     }
 
-    fn foreign_key_definition(&self, datum: &Datum) -> Option<Datum> {
-        if let Some(constraint) = self.0.partition_constraint_with(as_oid(datum)?) {
-            let key = self.0.key_within(constraint.key, constraint.partition).ok()?;
-            return Some(Datum::text(key.definition(
-                constraint.child,
-                constraint.partition,
-                !self.is_on_search_path(&constraint.partition.schema),
-            )));
+    fn foreign_key_definition(&self, oid: u32) -> Option<String> {
+        if let Some(constraint) = self.0.partition_constraint_with(oid) {
+            let partition = constraint.partition;
+            let key = self.0.key_within(constraint.key, partition).ok()?;
+            return Some(key.definition(constraint.child, partition, !self.is_on_search_path(&partition.schema)));
         }
 
-        let id = as_oid(datum)?;
-        let with_key = |table: &Arc<TableDescriptor>| {
-            Some((Arc::clone(table), table.foreign_keys.iter().find(|key| key.id == id)?.clone()))
-        };
-        let (child, key) = self.owning_table(datum).and_then(with_key)?;
+        let child = self.0.table_with(oid)?;
+        let key = child.foreign_keys.iter().find(|key| key.id == oid)?;
         let parent = self.0.by_id(key.parent)?;
-        Some(Datum::text(key.definition(&child, parent, !self.is_on_search_path(&parent.schema))))
+        Some(key.definition(child, parent, !self.is_on_search_path(&parent.schema)))
     }
 
     /// Returns the index with this oid if it has expressions, a condition, or another method than `btree`.
@@ -203,14 +193,8 @@ fn include_clause(table: &TableDescriptor, positions: &[usize]) -> String {
 fn primary_index_definition(table: &TableDescriptor, table_name: &str) -> String {
     let parameters = with_clause(&index_parameters(table, oids::primary_index(table)));
     let name = table.primary_key.as_deref().unwrap_or_default();
-    let end = include_clause(table, &table.key_included());
-    format_create_index(
-        (table, table_name),
-        true,
-        (name, "btree"),
-        &column_names(table, &table.key),
-        &format!("{end}{parameters}"),
-    )
+    let end = include_clause(table, &table.key_included()) + &parameters;
+    format_create_index((table, table_name), true, (name, "btree"), &column_names(table, &table.key), &end)
 }
 
 /// The storage parameters of the primary key or of a plain index, each as `name=value`.
@@ -256,13 +240,8 @@ fn plain_index_definition(
     let parameters = with_clause(&index_parameters(table, index.id));
     let included = include_clause(table, &index.included);
     let nulls = if index.unique && !index.nulls_distinct { " NULLS NOT DISTINCT" } else { "" };
-    format_create_index(
-        (table, table_name),
-        index.unique,
-        (&index.name, "btree"),
-        &columns,
-        &format!("{included}{nulls}{parameters}"),
-    )
+    let end = format!("{included}{nulls}{parameters}");
+    format_create_index((table, table_name), index.unique, (&index.name, "btree"), &columns, &end)
 }
 
 fn format_create_index(

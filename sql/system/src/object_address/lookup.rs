@@ -264,10 +264,11 @@ impl NameResolver<'_> {
         let relation = self.resolve_relation(relation)?;
         let rows = self.rows(table, parent_column, relation.oid("oid"))?;
         let Some(row) = rows.iter().find(|row| row.text(name_column) == name) else {
-            return Err(undefined_object_error(format!(
-                "{noun} \"{name}\" for {holder} \"{}\"",
+            sql_bail!(
+                UNDEFINED_OBJECT,
+                "{noun} \"{name}\" for {holder} \"{}\" does not exist",
                 relation.text("relname")
-            )));
+            );
         };
         Ok(Address::new(class_of(table), row.oid("oid")))
     }
@@ -331,11 +332,8 @@ impl NameResolver<'_> {
     fn resolve_cast(&self, source: u32, target: u32) -> SqlResult<Address> {
         let cast = self.rows("pg_cast", "castsource", source)?.into_iter().find(|row| row.oid("casttarget") == target);
         cast.map(|row| Address::new(PG_CAST, row.oid("oid"))).ok_or_else(|| {
-            undefined_object_error(format!(
-                "cast from type {} to type {}",
-                self.format_type(source),
-                self.format_type(target)
-            ))
+            let [source, target] = [source, target].map(|oid| self.format_type(oid));
+            undefined_object_error(format!("cast from type {source} to type {target}"))
         })
     }
 

@@ -22,15 +22,11 @@ pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<(
     for table in selection.tables() {
         let mut next = 1;
         for (_, column) in table.visible() {
-            for number in next..column.id {
-                push_dropped(rows, table.id, number);
-            }
+            push_dropped(rows, table.id, next..column.id);
             push_column(rows, snapshot, table, column);
             next = column.id + 1;
         }
-        for number in next..table.next_column_id {
-            push_dropped(rows, table.id, number);
-        }
+        push_dropped(rows, table.id, next..table.next_column_id);
 
         push_templates(rows, table.id, &SYSTEM_COLUMNS);
         for index in indexes::of(table) {
@@ -58,9 +54,7 @@ pub(crate) fn push_columns_of(rows: &mut SystemTable, relation: &pg::catalog::Re
     let mut next = 1;
     for attribute in &relation.columns {
         let number = attribute.number as u32;
-        for dropped_number in next..number {
-            push_dropped(rows, relation.oid, dropped_number);
-        }
+        push_dropped(rows, relation.oid, next..number);
 
         let pg_type = PgType::from_oid(attribute.ty).unwrap_or(PgType::Other(attribute.ty));
         let column = ColumnDescriptor::new(number, &attribute.name, ColumnType { pg_type, type_mod: attribute.typmod });
@@ -73,9 +67,7 @@ pub(crate) fn push_columns_of(rows: &mut SystemTable, relation: &pg::catalog::Re
         next = number + 1;
     }
 
-    for number in next..=relation.last_attribute as u32 {
-        push_dropped(rows, relation.oid, number);
-    }
+    push_dropped(rows, relation.oid, next..=relation.last_attribute as u32);
 }
 
 fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, column: &ColumnDescriptor) {
@@ -194,30 +186,32 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
     ]);
 }
 
-/// Adds the row for a dropped column, because clients such as pg_dump expect `attnum` values without gaps.
-fn push_dropped(rows: &mut SystemTable, relation: u32, number: u32) {
-    rows.push(&[
-        ("attrelid", oid(relation)),
-        ("attname", text(format!("........pg.dropped.{number}........"))),
-        ("atttypid", oid(0)),
-        ("attlen", int2(4)),
-        ("attnum", int2(number as i16)),
-        ("attndims", int2(0)),
-        ("atttypmod", int4(-1)),
-        ("attbyval", truth(true)),
-        ("attalign", text("i")),
-        ("attstorage", text("p")),
-        ("attcompression", text("")),
-        ("attnotnull", truth(false)),
-        ("atthasdef", truth(false)),
-        ("atthasmissing", truth(false)),
-        ("attidentity", text("")),
-        ("attgenerated", text("")),
-        ("attisdropped", truth(true)),
-        ("attislocal", truth(true)),
-        ("attinhcount", int2(0)),
-        ("attcollation", oid(0)),
-    ]);
+/// Adds the rows for dropped columns, because clients such as pg_dump expect `attnum` values without gaps.
+fn push_dropped(rows: &mut SystemTable, relation: u32, numbers: impl Iterator<Item = u32>) {
+    for number in numbers {
+        rows.push(&[
+            ("attrelid", oid(relation)),
+            ("attname", text(format!("........pg.dropped.{number}........"))),
+            ("atttypid", oid(0)),
+            ("attlen", int2(4)),
+            ("attnum", int2(number as i16)),
+            ("attndims", int2(0)),
+            ("atttypmod", int4(-1)),
+            ("attbyval", truth(true)),
+            ("attalign", text("i")),
+            ("attstorage", text("p")),
+            ("attcompression", text("")),
+            ("attnotnull", truth(false)),
+            ("atthasdef", truth(false)),
+            ("atthasmissing", truth(false)),
+            ("attidentity", text("")),
+            ("attgenerated", text("")),
+            ("attisdropped", truth(true)),
+            ("attislocal", truth(true)),
+            ("attinhcount", int2(0)),
+            ("attcollation", oid(0)),
+        ]);
+    }
 }
 
 fn identity_code(column: &ColumnDescriptor) -> &'static str {

@@ -48,22 +48,20 @@ pub fn add_rows(rows: &mut SystemTable, selection: Selection<'_>) -> SqlResult<(
         let object = snapshot.object_with(relation.oid);
         let mut users = object.iter().flat_map(|object| snapshot.attached_to(object.id));
 
-        push_relation(
-            rows,
-            &PgClassRow {
-                oid: relation.oid,
-                name: &relation.name,
-                namespace: relation.namespace,
-                kind: if is_view { "v" } else { "c" },
-                column_count: relation.columns.len().max(relation.last_attribute as usize),
-                persistence: object.and_then(|object| persistence(&object.schema, None)),
-                has_triggers: is_view && users.any(|user| user.kind == pg::ObjectKind::Trigger),
-                has_rules: is_view,
-                options: Some(&*options).filter(|all| !all.is_empty()),
-                ..PgClassRow::default()
-            },
-        );
-        rows.amend(&[("reltype", oid(relation.row_type))]);
+        let row = PgClassRow {
+            oid: relation.oid,
+            name: &relation.name,
+            namespace: relation.namespace,
+            kind: if is_view { "v" } else { "c" },
+            column_count: relation.columns.len().max(relation.last_attribute as usize),
+            persistence: object.and_then(|object| persistence(&object.schema, None)),
+            has_triggers: is_view && users.any(|user| user.kind == pg::ObjectKind::Trigger),
+            has_rules: is_view,
+            options: Some(&*options).filter(|all| !all.is_empty()),
+            row_type: relation.row_type,
+            ..PgClassRow::default()
+        };
+        push_relation(rows, &row);
     }
 
     Ok(())
@@ -77,10 +75,10 @@ pub(crate) fn push_cluster_view(rows: &mut SystemTable, view: &pg::catalog::Rela
         namespace: view.namespace,
         kind: "v",
         column_count: view.columns.len(),
+        row_type: view.row_type,
         ..PgClassRow::default()
     };
     push_relation(rows, &row);
-    rows.amend(&[("reltype", oid(view.row_type))]);
 }
 
 /// Returns `relpersistence` for a relation in `schema` that is, or belongs to, `table`. `None` means permanent.
@@ -96,6 +94,8 @@ struct PgClassRow<'a> {
     name: &'a str,
     namespace: u32,
     kind: &'static str,
+    /// The oid of the relation's row type, or 0.
+    row_type: u32,
     /// The oid of the relation's access method.
     access_method: u32,
     column_count: usize,
@@ -132,7 +132,7 @@ fn push_relation(rows: &mut SystemTable, relation: &PgClassRow<'_>) {
         ("oid", oid(relation.oid)),
         ("relname", text(relation.name)),
         ("relnamespace", oid(relation.namespace)),
-        ("reltype", oid(0)),
+        ("reltype", oid(relation.row_type)),
         (
             "reloftype",
             oid(relation.relationships.and_then(TableRelationships::of_type).filter(|_| has_type).unwrap_or(0)),
@@ -175,24 +175,19 @@ fn push_relation(rows: &mut SystemTable, relation: &PgClassRow<'_>) {
 pub fn builtin_rows() -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
     for relation in pg::relations::all() {
-        push_relation(
-            &mut rows,
-            &PgClassRow {
-                oid: relation.oid,
-                name: relation.name,
-                namespace: oids::namespace(relation.schema).unwrap_or(0),
-                kind: if relation.is_view { "v" } else { "r" },
-                access_method: if relation.is_view { 0 } else { oids::HEAP },
-                column_count: relation.columns.len(),
-                has_rules: relation.is_view,
-                ..PgClassRow::default()
-            },
-        );
-        let has_index = super::system_indexes::ALL.iter().any(|index| index.table.oid == relation.oid);
-        rows.amend(&[
-            ("reltype", oid(pg::catalog::builtin::system_row_type(relation.oid))),
-            ("relhasindex", truth(has_index)),
-        ]);
+        let row = PgClassRow {
+            oid: relation.oid,
+            name: relation.name,
+            namespace: oids::namespace(relation.schema).unwrap_or(0),
+            kind: if relation.is_view { "v" } else { "r" },
+            access_method: if relation.is_view { 0 } else { oids::HEAP },
+            column_count: relation.columns.len(),
+            has_rules: relation.is_view,
+            row_type: pg::catalog::builtin::system_row_type(relation.oid),
+            has_index: super::system_indexes::ALL.iter().any(|index| index.table.oid == relation.oid),
+            ..PgClassRow::default()
+        };
+        push_relation(&mut rows, &row);
         if relation.schema == PG_CATALOG {
             rows.amend(&[("relreplident", text("n"))]);
         }
@@ -201,22 +196,16 @@ pub fn builtin_rows() -> SystemTable {
         }
     }
     for index in super::system_indexes::ALL.iter() {
-        let oid = index.oid;
-        let name = index.name;
-        let columns = index.columns().count();
-        let namespace = oids::namespace(PG_CATALOG).unwrap_or(0);
-        push_relation(
-            &mut rows,
-            &PgClassRow {
-                oid,
-                name,
-                namespace,
-                kind: "i",
-                access_method: oids::BTREE,
-                column_count: columns,
-                ..PgClassRow::default()
-            },
-        );
+        let row = PgClassRow {
+            oid: index.oid,
+            name: index.name,
+            namespace: oids::namespace(PG_CATALOG).unwrap_or(0),
+            kind: "i",
+            access_method: oids::BTREE,
+            column_count: index.columns().count(),
+            ..PgClassRow::default()
+        };
+        push_relation(&mut rows, &row);
     }
     rows
 }
@@ -242,11 +231,6 @@ fn file_node(table: &TableDescriptor) -> u32 {
     nodes.start + (table.storage_id % u64::from(nodes.end - nodes.start)) as u32
 }
 
-/// Returns the table's parameters as `name=value`.
-fn stored_options(table: &TableDescriptor) -> Vec<String> {
-    Vec::from_iter(table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned))
-}
-
 fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor) {
     let namespace = oids::schema_of(snapshot, &table.schema);
     let persistence = persistence(&table.schema, Some(table));
@@ -254,37 +238,35 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
     let placement = table.placement_parameters().map(|(name, value)| {
         if value.contains(',') { format!("\"{name}={value}\"") } else { format!("{name}={value}") }
     });
-    let hints = stored_options(table).into_iter();
+    let hints = table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned);
     let options = Vec::from_iter(hints.chain(placement).chain(ttl_option(snapshot, table))).join(",");
 
-    push_relation(
-        rows,
-        &PgClassRow {
-            oid: table.id,
-            name: &table.name,
-            namespace,
-            kind: match table.family.materialized {
-                Some(_) => "m",
-                None if partitioned => "p",
-                None => "r",
-            },
-            access_method: if partitioned { 0 } else { oids::HEAP },
-            column_count: table.next_column_id.saturating_sub(1) as usize,
-            has_index: table.primary_key.is_some() || !table.indexes.is_empty() || !table.expression_indexes.is_empty(),
-            check_count: table.checks.len(),
-            has_triggers: table.foreign_keys.iter().any(|key| key.enforced)
-                || snapshot.keys_on(table).iter().any(|(_, key)| key.enforced)
-                || table.has_deferrable_index()
-                || snapshot.has_triggers(table.id),
-            has_rules: snapshot.has_rules(table.id) || table.family.materialized.is_some(),
-            row_security: table.family.row_security,
-            relationships: Some(&table.family),
-            persistence,
-            options: Some(&*options).filter(|all| !all.is_empty()),
+    let row = PgClassRow {
+        oid: table.id,
+        name: &table.name,
+        namespace,
+        kind: match table.family.materialized {
+            Some(_) => "m",
+            None if partitioned => "p",
+            None => "r",
         },
-    );
+        access_method: if partitioned { 0 } else { oids::HEAP },
+        column_count: table.next_column_id.saturating_sub(1) as usize,
+        has_index: table.primary_key.is_some() || !table.indexes.is_empty() || !table.expression_indexes.is_empty(),
+        check_count: table.checks.len(),
+        has_triggers: table.foreign_keys.iter().any(|key| key.enforced)
+            || snapshot.keys_on(table).iter().any(|(_, key)| key.enforced)
+            || table.has_deferrable_index()
+            || snapshot.has_triggers(table.id),
+        has_rules: snapshot.has_rules(table.id) || table.family.materialized.is_some(),
+        row_security: table.family.row_security,
+        relationships: Some(&table.family),
+        persistence,
+        options: Some(&*options).filter(|all| !all.is_empty()),
+        row_type: table.row_type(),
+    };
+    push_relation(rows, &row);
     rows.amend(&[
-        ("reltype", oid(table.row_type())),
         ("relreplident", text(table.replica_identity_letter())),
         ("relfilenode", oid(if partitioned { 0 } else { file_node(table) })),
     ]);
@@ -329,17 +311,9 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
 /// The rows of a TOAST table and of its index, without their oids and names.
 static TOAST: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
-    for (kind, method, columns) in [("t", oids::HEAP, 3), ("i", oids::BTREE, 2)] {
-        push_relation(
-            &mut rows,
-            &PgClassRow {
-                kind,
-                access_method: method,
-                column_count: columns,
-                has_index: kind == "t",
-                ..PgClassRow::default()
-            },
-        );
+    for (kind, access_method, column_count) in [("t", oids::HEAP, 3), ("i", oids::BTREE, 2)] {
+        let row = PgClassRow { kind, access_method, column_count, has_index: kind == "t", ..PgClassRow::default() };
+        push_relation(&mut rows, &row);
     }
     rows.into_rows()
 });
@@ -354,16 +328,8 @@ fn push_toast(
 ) {
     rows.amend(&[("reltoastrelid", oid(toast.oid))]);
     for (model, (toast_oid, name)) in TOAST.iter().zip(toast.relations()) {
-        let namespace = oid(schema_oid);
-        rows.push_like(
-            model,
-            &[
-                ("oid", oid(toast_oid)),
-                ("relname", text(name)),
-                ("relnamespace", namespace),
-                ("relfilenode", oid(toast_oid)),
-            ],
-        );
+        rows.push_like(model, &[("relname", text(name)), ("relnamespace", oid(schema_oid))]);
+        rows.amend(&["oid", "relfilenode"].map(|column| (column, oid(toast_oid))));
 
         if let Some(persistence) = persistence {
             rows.amend(&[("relpersistence", text(persistence))]);

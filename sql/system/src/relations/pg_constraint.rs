@@ -70,7 +70,7 @@ fn push_object_constraints(rows: &mut SystemTable, selection: Selection<'_>) -> 
         let Some((constraint, table)) = trigger.constraint.zip(Catalog::relation(snapshot, trigger.relation)) else {
             continue;
         };
-        push_common(rows, (constraint.oid, &trigger.name), table.namespace, table.oid, "t");
+        push_common(rows, constraint.oid, &trigger.name, table.namespace, table.oid, "t");
         rows.amend(&[
             ("condeferrable", truth(constraint.is_deferrable)),
             ("condeferred", truth(constraint.is_deferred)),
@@ -81,13 +81,8 @@ fn push_object_constraints(rows: &mut SystemTable, selection: Selection<'_>) -> 
     for domain in selection.types()? {
         for constraint in domain.domain().iter().flat_map(|domain| &domain.constraints) {
             let condition = constraint.check.as_ref().map(|_| text(expression_placeholder(constraint.oid)));
-            push_common(
-                rows,
-                (constraint.oid, &constraint.name),
-                domain.namespace,
-                0,
-                if condition.is_some() { "c" } else { "n" },
-            );
+            let kind = if condition.is_some() { "c" } else { "n" };
+            push_common(rows, constraint.oid, &constraint.name, domain.namespace, 0, kind);
             rows.amend(&[("contypid", oid(domain.oid)), ("convalidated", truth(constraint.is_validated))]);
             rows.amend(&[("conislocal", truth(true)), ("coninhcount", int2(0)), ("connoinherit", truth(false))]);
             rows.amend(&[("conbin", condition.unwrap_or(Datum::Null))]);
@@ -105,10 +100,10 @@ fn push_constraint(
     (id, name): (u32, &String),
     kind: &str,
 ) {
-    push_common(rows, (id, name), oids::schema_of(snapshot, &table.schema), table.id, kind);
+    push_common(rows, id, name, oids::schema_of(snapshot, &table.schema), table.id, kind);
 }
 
-fn push_common(rows: &mut SystemTable, (id, name): (u32, &String), namespace: u32, relation: u32, kind: &str) {
+pub(super) fn push_common(rows: &mut SystemTable, id: u32, name: &str, namespace: u32, relation: u32, kind: &str) {
     rows.push(&[
         ("oid", oid(id)),
         ("conname", text(name)),

@@ -104,22 +104,22 @@ fn builtin_opclass_oid(name: &str) -> String {
 pub(crate) fn constraint_rows() -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
     for index in ALL.iter().filter(|index| index.constraint != 0) {
-        rows.push(&[
-            ("oid", oid(index.constraint)),
-            ("conname", text(index.name)),
-            ("connamespace", oid(oids::namespace(PG_CATALOG).unwrap_or(0))),
-            ("contype", text(index.kind)),
-            ("condeferrable", truth(false)),
-            ("condeferred", truth(false)),
-            ("conrelid", oid(index.table.oid)),
+        let namespace = oids::namespace(PG_CATALOG).unwrap_or(0);
+        super::pg_constraint::push_common(
+            &mut rows,
+            index.constraint,
+            index.name,
+            namespace,
+            index.table.oid,
+            index.kind,
+        );
+        rows.amend(&[
             ("conindid", oid(index.oid)),
             ("coninhcount", int2(0)),
-            ("conperiod", truth(false)),
+            ("conislocal", truth(true)),
+            ("connoinherit", truth(true)),
             ("conkey", text(format!("{{{}}}", index.key_vectors[0].replace(' ', ",")))),
         ]);
-        rows.amend(&["conenforced", "convalidated", "conislocal", "connoinherit"].map(|column| (column, truth(true))));
-        rows.amend(&["contypid", "conparentid", "confrelid"].map(|column| (column, oid(0))));
-        rows.amend(&["confupdtype", "confdeltype", "confmatchtype"].map(|column| (column, text(" "))));
     }
     rows
 }
