@@ -11,7 +11,7 @@ use catalog::{
     Address, CatalogSnapshot, Entity, Object, Table,
     access::{Class, Securable, denied},
     dependency::DropClosure,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState},
     oids,
     role::protection::Protection,
 };
@@ -28,6 +28,7 @@ use crate::{
     constraint::{foreign_key, primary_key},
     index::{expression_index, operator_class},
     object::{domain, extension},
+    report,
     table::alter,
 };
 
@@ -77,7 +78,7 @@ impl Request {
                 // A script that drops all views that `pg_class` lists must not fail at these.
                 if *class == Class::View && catalog::cluster::names_own_view(name) {
                     let message = format!("view flaredb.{} is part of the database system, skipping", name.1);
-                    request.skipped.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+                    request.skipped.push(report::notice(message));
                     continue;
                 }
                 request.add(resolve_relation(catalog, *class, name), drop_statement.if_exists)?;
@@ -104,13 +105,7 @@ impl Request {
     pub(crate) fn add(&mut self, addresses: SqlResult<Vec<Address>>, if_exists: bool) -> SqlResult<()> {
         match addresses {
             Ok(addresses) => self.named.extend(addresses),
-            Err(error) if if_exists && is_undefined_error(&error) => {
-                self.skipped.push(SqlError::notice(
-                    Severity::Notice,
-                    SqlState::SUCCESS,
-                    format!("{}, skipping", error.message),
-                ));
-            }
+            Err(error) if if_exists && is_undefined_error(&error) => self.skipped.push(report::skipped(&error)),
             Err(error) => return Err(error),
         }
         Ok(())

@@ -40,6 +40,7 @@ mod part_oids;
 pub mod partition;
 pub mod references;
 pub mod replication;
+mod report;
 pub mod savepoint;
 mod scan_job;
 pub mod table;

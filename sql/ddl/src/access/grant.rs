@@ -18,7 +18,7 @@ use catalog::{
     },
 };
 
-use crate::PendingDdl;
+use crate::{PendingDdl, report};
 
 /// Resolves a name in a statement about objects of `class`. Fails with 42809 for a relation of another class.
 pub fn resolve(
@@ -169,7 +169,7 @@ pub fn run(
     // This is no error, because a script may walk over all schemas that psql lists.
     if !own_names.is_empty() {
         let message = "the privileges on the members of the schema flaredb are fixed, and have not changed";
-        let warning = SqlError::notice(Severity::Warning, SqlState::WARNING, message);
+        let warning = report::warning(message);
         execution.warnings.push(warning.with_hint("The members of pg_monitor can read its views."));
     }
     Ok(execution.warnings)

@@ -7,9 +7,11 @@ use analyzer::ddl::{MembershipChange, MembershipOptions};
 use catalog::{
     CatalogSnapshot, Roles,
     access::{denied, roles},
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, sql_bail, sql_error},
     role::{DATABASE_OWNER, Membership, POSTGRES_OID},
 };
+
+use crate::report;
 
 /// The current user as the administrator of roles.
 #[derive(Clone, Copy)]
@@ -159,7 +161,7 @@ pub(super) fn grant(roles: &mut Roles, key: [u32; 3], options: MembershipOptions
     let message = format!(
         "role \"{member_name}\" has already been granted membership in role \"{role_name}\" by role \"{grantor_name}\""
     );
-    Ok((after == before).then(|| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
+    Ok((after == before).then(|| report::notice(message)))
 }
 
 /// Revokes the membership with this role, member and grantor, or only the option that `change` names.
@@ -168,7 +170,7 @@ fn revoke(roles: &mut Roles, key: [u32; 3], change: &MembershipChange) -> SqlRes
         let [role, member, grantor] = key.map(|oid| roles.name_of(oid));
         let message =
             format!("role \"{member}\" has not been granted membership in role \"{role}\" by role \"{grantor}\"");
-        return Ok(Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message)));
+        return Ok(Some(report::warning(message)));
     };
 
     if change.options == MembershipOptions::default() {

@@ -146,11 +146,8 @@ pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult
     }
 
     if object.class == Class::Index {
-        let warning = SqlError::notice(
-            Severity::Warning,
-            SqlState::WRONG_OBJECT_TYPE,
-            format!("cannot change owner of index \"{name}\""),
-        );
+        let message = format!("cannot change owner of index \"{name}\"");
+        let warning = SqlError::notice(Severity::Warning, SqlState::WRONG_OBJECT_TYPE, message);
         return Ok(Some(warning.with_hint("Change the ownership of the index's table, instead.")));
     }
     if let Some(table) = table_of_sequence(&catalog, object) {

@@ -20,7 +20,7 @@ use catalog::{
 use gateway::Gateway;
 use pg::ObjectKind;
 
-use crate::{PendingDdl, object};
+use crate::{PendingDdl, object, report};
 
 /// Name prefix of the hidden views that store the conditions of row security policies. The views are created in
 /// `information_schema`, because that schema is never dropped.
@@ -76,11 +76,8 @@ pub async fn run(
 ) -> SqlResult<Vec<SqlError>> {
     let PolicyStatement { name, action, .. } = statement;
     let skips = matches!(action, PolicyAction::Drop { if_exists: true });
-    let skipped = |description: &str| {
-        Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{description}, skipping"))])
-    };
     let table = match table(&pending.catalog, statement) {
-        Err(error) if skips && error.sqlstate == SqlState::UNDEFINED_TABLE => return skipped(&error.message),
+        Err(error) if skips && error.sqlstate == SqlState::UNDEFINED_TABLE => return Ok(vec![report::skipped(&error)]),
         other => other?,
     };
 
@@ -105,7 +102,10 @@ pub async fn run(
         }
         (_, Some(at)) => protection.policies.remove(at),
         (_, None) if skips => {
-            return skipped(&format!("policy \"{name}\" for relation \"{}\" does not exist", table.name));
+            return Ok(vec![report::notice(format!(
+                "policy \"{name}\" for relation \"{}\" does not exist, skipping",
+                table.name
+            ))]);
         }
         (_, None) => {
             sql_bail!(UNDEFINED_OBJECT, "{} does not exist", describe_policy(name));
@@ -159,11 +159,8 @@ fn set_roles(catalog: &CatalogSnapshot, policy: &mut Policy, clauses: &PolicyCla
     }
 
     policy.roles = vec![PUBLIC];
-    let warning = SqlError::notice(
-        Severity::Warning,
-        SqlState::INVALID_PARAMETER_VALUE,
-        "ignoring specified roles other than PUBLIC",
-    );
+    let message = "ignoring specified roles other than PUBLIC";
+    let warning = SqlError::notice(Severity::Warning, SqlState::INVALID_PARAMETER_VALUE, message);
     Ok(Some(warning.with_hint("All roles are members of the PUBLIC role.")))
 }
 

@@ -27,7 +27,7 @@ use super::{
     membership::{self, Administrator},
     owner,
 };
-use crate::PendingDdl;
+use crate::{PendingDdl, report};
 
 /// The prefix of role names that PostgreSQL reserves.
 const RESERVED: &str = "pg_";
@@ -393,8 +393,7 @@ fn set_session_default(
 fn password_auth_change_notice(before: &Roles, now: &Roles, trust: Trust) -> Option<SqlError> {
     match (before.has_ended_trust(), now.has_ended_trust()) {
         _ if opens_single_node(before, now, trust) => {
-            let message = "no role has a password any more: this node lets every client in";
-            Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message))
+            Some(report::warning("no role has a password any more: this node lets every client in"))
         }
         (false, false) if !before.has_passwords() && now.has_passwords() => {
             let message = if trust == Trust::Everybody {
@@ -402,19 +401,16 @@ fn password_auth_change_notice(before: &Roles, now: &Roles, trust: Trust) -> Opt
             } else {
                 "from now on only the operating-system user of the node can log in as a role without a password"
             };
-            Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
+            Some(report::notice(message))
         }
         (false, true) => {
             let message = "from now on every client is asked for a password";
-            Some(
-                SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
-                    .with_detail("Roles without a password can't log in."),
-            )
+            Some(report::notice(message).with_detail("Roles without a password can't log in."))
         }
         (true, false) => {
             let message =
                 "no role has a password any more: a demo or an insecure node lets every client in, other nodes none";
-            Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message))
+            Some(report::warning(message))
         }
         _ => None,
     }
@@ -427,9 +423,8 @@ fn apply_options(
     settings: RoleSettings<'_>,
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
-    let notice = |message: &str| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message);
     if options.has_sysid {
-        notices.push(notice("SYSID can no longer be specified"));
+        notices.push(report::notice("SYSID can no longer be specified"));
     }
 
     for (requested, attribute) in [
@@ -468,7 +463,7 @@ fn apply_options(
                 notices.push(md5_warning());
             }
             if role.verifier.is_none() {
-                notices.push(notice("empty string is not a valid password, clearing password"));
+                notices.push(report::notice("empty string is not a valid password, clearing password"));
             }
         }
     }
@@ -523,8 +518,7 @@ fn rename(admin: Administrator<'_>, roles: &mut Roles, name: &str, to: &str) -> 
     let mut renamed = Role { name: to.to_owned(), ..role.clone() };
     let cleared = renamed.verifier.take_if(|_| role.has_md5_password());
     roles.put(renamed);
-    Ok(cleared
-        .map(|_| SqlError::notice(Severity::Notice, SqlState::SUCCESS, "MD5 password cleared because of role rename")))
+    Ok(cleared.map(|_| report::notice("MD5 password cleared because of role rename")))
 }
 
 fn drop_role(
@@ -541,8 +535,7 @@ fn drop_role(
         if !if_exists {
             return Err(missing(name));
         }
-        let message = format!("role \"{name}\" does not exist, skipping");
-        notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+        notices.push(report::notice(format!("role \"{name}\" does not exist, skipping")));
         return Ok(());
     };
 

@@ -13,13 +13,14 @@ use analyzer::ddl::{DatabaseStatement, RoleName};
 use catalog::{
     CatalogSnapshot, Database, Roles,
     access::{Securable, roles},
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     role::protection::{Protection, SHARED},
 };
 use gateway::Gateway;
 use pg::{ObjectKind, collation::DatabaseLocale};
 
 use super::PendingDdl;
+use crate::report;
 
 fn check_name_unused(catalog: &CatalogSnapshot, name: &str) -> SqlResult<()> {
     match catalog.database(name) {
@@ -80,14 +81,13 @@ pub async fn run(
                 Ok(Vec::new())
             }
             Err(error) if *if_exists && error.sqlstate == SqlState::INVALID_CATALOG_NAME => {
-                let message = format!("database \"{name}\" does not exist, skipping");
-                Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)])
+                Ok(vec![report::notice(format!("database \"{name}\" does not exist, skipping"))])
             }
             Err(error) => Err(error),
         },
         // There is nothing to refresh, because each index records the version of its keys.
         DatabaseStatement::RefreshVersion { name } => {
-            let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, "version has not changed");
+            let notice = report::notice("version has not changed");
             pending.catalog.database(name).map(|_| vec![notice])
         }
         DatabaseStatement::ResumeJobs { name } => job_pause::resume(gateway, pending, name).await,

@@ -7,18 +7,18 @@ use catalog::{
     CatalogSnapshot, Database, Roles,
     access::{Class, Securable},
     database::InterimSetting,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult},
     large_object::LargeObjects,
     role::protection::ProtectionChange,
 };
 use gateway::Gateway;
 use kv::Txn;
 
-use crate::PendingDdl;
+use crate::{PendingDdl, report};
 
 /// Builds the warning that a rewind lacks grants on the objects that `narrowed` names.
 pub fn narrowing_warning(database: &str, narrowed: &str) -> SqlError {
-    SqlError::notice(Severity::Warning, SqlState::WARNING, format!("the branch \"{database}\" lacks some privileges"))
+    report::warning(format!("the branch \"{database}\" lacks some privileges"))
         .with_detail(format!("Grants were left out on {narrowed}."))
         .with_hint(
             "Their grants, policies or owners may not fit the definitions of that time. Check them, and grant again.",
@@ -27,8 +27,7 @@ pub fn narrowing_warning(database: &str, narrowed: &str) -> SqlError {
 
 /// Builds the notice that a branch has become a rewind by its name.
 pub fn notice(database: &str) -> SqlError {
-    let message = format!("the branch \"{database}\" takes the place of its template, with its privileges");
-    SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
+    report::notice(format!("the branch \"{database}\" takes the place of its template, with its privileges"))
         .with_detail("What was dropped has the grants that it had last, and tables of memberships have their old rows.")
         .with_hint("If you have taken access away from a role since, do so again.")
 }
@@ -52,7 +51,7 @@ pub async fn run(
     let present = Arc::clone(&pending.catalog);
     if !present.may_rewind(present.user(), &rewind.owners) {
         let message = format!("the branch \"{}\" does not get the privileges of its template", branch.name);
-        let warning = SqlError::notice(Severity::Warning, SqlState::WARNING, message)
+        let warning = report::warning(message)
             .with_detail("A rewind is for the owner of all its objects, and for members of pg_read_past.")
             .with_hint("Such a role can rename it to another name, and back.");
         return Ok(vec![warning]);

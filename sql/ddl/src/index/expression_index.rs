@@ -21,14 +21,14 @@ use catalog::{
     binding::Clause,
     dependency::references::References,
     descriptor::{Exclusion, ExpressionIndex, IndexEntryKind, IndexExpression, KeyOrder},
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
     name::{RelationName, quoted},
 };
 use gateway::Gateway;
 
 use table::{codec::IndexCodec, expression::Expression};
 
-use crate::{PendingDdl, constraint::DdlTransaction, index};
+use crate::{PendingDdl, constraint::DdlTransaction, index, report};
 
 /// Returns whether this module builds the index. That holds for expression indexes, partial indexes, access methods
 /// other than btree, and some indexes on types that are stored in PostgreSQL's binary form.
@@ -335,7 +335,7 @@ pub async fn create(
 
     pending.put(Arc::new(new));
     let message = format!("index \"{}\" is kept in the catalog, and no query uses it yet", on_expressions.name);
-    Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
+    Ok(Some(report::notice(message)))
 }
 
 /// Removes an expression, partial or non-B-tree index, and marks its entries for deletion.

@@ -32,7 +32,7 @@ use catalog::{
     changes::{CatalogChanges, ChangeBase},
     dependency::references::References,
     descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     foreign_key::Deferral,
     journal::Version,
     store,
@@ -45,6 +45,7 @@ use super::{PendingDdl, constraint::DdlTransaction};
 use crate::{
     constraint::{foreign_key, validate},
     final_commit::FinalCommit,
+    report,
 };
 
 /// Pause between two attempts to change the catalog.
@@ -253,29 +254,17 @@ pub async fn create(
             ));
         }
 
-        let duplicate_name = create.name.clone().filter(|name| pending.catalog.has_relation(&table.schema, name));
-        return match duplicate_name {
-            Some(name) if create.if_not_exists => {
-                let message = format!("relation \"{name}\" already exists, skipping");
-                Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)))
-            }
-            Some(name) => Err(store::duplicate_relation(&name)),
-            None => {
-                let id = gateway.new_index_oid(&pending.catalog, table.storage_id).await?;
-                expression_index::create(gateway, pending, &table, create, id, transaction).await
-            }
-        };
+        if let Some(name) = create.name.as_ref().filter(|name| pending.catalog.has_relation(&table.schema, name)) {
+            return report::duplicate(store::duplicate_relation(name), create.if_not_exists).map(Some);
+        }
+        let id = gateway.new_index_oid(&pending.catalog, table.storage_id).await?;
+        return expression_index::create(gateway, pending, &table, create, id, transaction).await;
     }
 
     let mut index = build_descriptor(&pending.catalog, &table, create)?;
     crate::table::hint::of_constraint(&create.parameters)?;
     if pending.catalog.has_relation(&table.schema, &index.name) {
-        let duplicate = store::duplicate_relation(&index.name);
-        if !create.if_not_exists {
-            return Err(duplicate);
-        }
-        let message = format!("{}, skipping", duplicate.message);
-        return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
+        return report::duplicate(store::duplicate_relation(&index.name), create.if_not_exists).map(Some);
     }
 
     index.id = gateway.new_index_oid(&pending.catalog, table.storage_id).await?;

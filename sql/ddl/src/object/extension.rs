@@ -10,7 +10,7 @@ use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor,
     access::{Securable, all_privileges},
     descriptor::PUBLIC_SCHEMA,
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     role::{acl, protection::Protection},
 };
 use gateway::Gateway;
@@ -25,6 +25,7 @@ use super::unaccent;
 use crate::{
     PendingDdl,
     expressions::{Dependents, unwritable},
+    report,
 };
 
 /// Runs CREATE, ALTER or COMMENT ON EXTENSION, adding its catalog changes to `pending`. Returns notices for the client.
@@ -48,10 +49,6 @@ pub async fn run(
             Ok(Vec::new())
         }
     }
-}
-
-fn notice(state: SqlState, message: String) -> SqlError {
-    SqlError::notice(Severity::Notice, state, message)
 }
 
 /// Looks up an installed extension. Fails with 42704 if there is none of that name, and 42501 unless the user owns it.
@@ -113,7 +110,7 @@ async fn create_required(
 
     let first = CreateExtension { name: required.to_owned(), version: None, ..create.clone() };
     create_boxed(gateway, pending, &first, session_snapshot).await?;
-    Ok(notice(SqlState::SUCCESS, format!("installing required extension \"{required}\"")))
+    Ok(report::notice(format!("installing required extension \"{required}\"")))
 }
 
 /// Boxes [`create`], which is recursive.
@@ -134,11 +131,8 @@ async fn create(
 ) -> SqlResult<Vec<SqlError>> {
     let name = &create.name;
     if name == LANGUAGE || pending.catalog.extension(name).is_some() {
-        let message = format!("extension \"{name}\" already exists");
-        if !create.if_not_exists {
-            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
-        }
-        return Ok(vec![notice(SqlState::DUPLICATE_OBJECT, format!("{message}, skipping"))]);
+        let exists = sql_error!(DUPLICATE_OBJECT, "extension \"{name}\" already exists");
+        return Ok(vec![report::duplicate(exists, create.if_not_exists)?]);
     }
 
     pending.catalog.check_not_in_script("CREATE EXTENSION")?;
@@ -206,7 +200,7 @@ async fn update(
     missing.retain(|statement| !installed.contains(member_identity(statement.text())));
     if missing.is_empty() {
         let message = format!("version \"{}\" of extension \"{name}\" is already installed", extension.version);
-        return Ok(vec![notice(SqlState::SUCCESS, message)]);
+        return Ok(vec![report::notice(message)]);
     }
 
     let first_id = gateway.new_oids(&pending.catalog, missing.len() as u32).await?;

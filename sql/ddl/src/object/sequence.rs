@@ -6,7 +6,7 @@ use analyzer::ddl::{AlterSequence, CreateSequence, SequenceOptions};
 use catalog::{
     CatalogSnapshot, Sequence, SequenceDescriptor,
     descriptor::TEMPORARY,
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::RelationName,
     sequence::{Options, Owner},
     store,
@@ -15,7 +15,7 @@ use catalog::{
 use gateway::Gateway;
 
 use super::extension_members::check_member_relation;
-use crate::{PendingDdl, type_name};
+use crate::{PendingDdl, report, type_name};
 
 /// Runs CREATE SEQUENCE. Returns a notice if IF NOT EXISTS skips the statement.
 pub async fn create(
@@ -26,13 +26,9 @@ pub async fn create(
     let name = &statement.name;
     let schema = pending.catalog.creation_schema(name, statement.temporary)?;
     if pending.catalog.has_relation(&schema, &name.name) {
-        let duplicate = store::duplicate_relation(&name.name);
-        if !statement.if_not_exists {
-            return Err(duplicate);
-        }
+        let notice = report::duplicate(store::duplicate_relation(&name.name), statement.if_not_exists)?;
         check_member_relation(pending, &schema, &name.name)?;
-        let message = format!("{}, skipping", duplicate.message);
-        return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
+        return Ok(Some(notice));
     }
 
     let mut sequence = described(&statement.options, PgType::Int8, &pending.catalog)?;
@@ -167,8 +163,7 @@ pub async fn alter(
     let old = match pending.catalog.resolve_sequence(name.schema.as_deref(), &name.name) {
         Ok(sequence) => Arc::clone(sequence),
         Err(_) if statement.if_exists => {
-            let message = format!("relation \"{}\" does not exist, skipping", name.name);
-            return Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)));
+            return Ok(Some(report::notice(format!("relation \"{}\" does not exist, skipping", name.name))));
         }
         Err(error) => return Err(error),
     };

@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState},
 };
 use gateway::Gateway;
 use pg::{ObjectKind, ParsedStatement, catalog::Function, extensions::unaccent::Rules};
 use proto::version::Feature;
 
-use crate::PendingDdl;
+use crate::{PendingDdl, report};
 
 pub(super) const NAME: &str = "unaccent";
 
@@ -45,7 +45,7 @@ pub(super) async fn update_rules(
 
     let message = "unaccent now has the rules of PostgreSQL 18";
     let hint = "Columns and materialized views keep the values that the older rules have computed.";
-    Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message).with_hint(hint)))
+    Ok(Some(report::notice(message).with_hint(hint)))
 }
 
 /// Returns the ids of `members`, and of the functions, operators and text search objects that may lead to them. A body

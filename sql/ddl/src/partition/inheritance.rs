@@ -5,10 +5,10 @@ use analyzer::ddl::{AlterAction, ColumnAction, ColumnDefinition, Constraint};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     annotation::AnnotationKind,
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
 };
 
-use crate::{PendingDdl, constraint::foreign_key, table::definition};
+use crate::{PendingDdl, constraint::foreign_key, report, table::definition};
 
 fn invalid_definition_error(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
@@ -343,7 +343,7 @@ pub fn merge(
 
     let sources = heir.family.parents.iter().filter(|id| changed.contains(id) && !had(**id));
     let merges = sources.skip(usize::from(!had(heir.id)));
-    merges.map(|_| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message.clone())).collect()
+    merges.map(|_| report::notice(message.clone())).collect()
 }
 
 /// If ADD CONSTRAINT repeats a CHECK that the table only inherits, marks that as locally defined too, and returns the
@@ -376,8 +376,7 @@ pub fn merge_local(pending: &mut PendingDdl, table: &Table, operation: &AlterAct
     }
 
     keep_local(pending, table, &[], std::slice::from_ref(name));
-    let message = format!("merging constraint \"{name}\" with inherited definition");
-    Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
+    Ok(Some(report::notice(format!("merging constraint \"{name}\" with inherited definition"))))
 }
 
 /// Fails with 42P16 for a NO INHERIT check of a partitioned table, and with 0A000 for such a NOT NULL constraint.

@@ -19,7 +19,7 @@ use catalog::{
     annotation::{AnnotationKind, WHOLE},
     dependency::index_links,
     descriptor::CheckDescriptor,
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     name::RelationName,
     relationships::{Partition, TableRelationships},
 };
@@ -30,6 +30,7 @@ pub use self::key::check_keys;
 use super::{PendingDdl, constraint::DdlTransaction, index, type_name};
 use crate::{
     constraint::{foreign_key, not_null, validate},
+    report,
     table::{create_table, definition},
 };
 
@@ -42,10 +43,6 @@ pub struct DdlScope<'a> {
     pub transaction: &'a DdlTransaction<'a>,
     /// The session settings used to parse the constants of partition bounds.
     pub session_snapshot: &'a pg::SessionSnapshot,
-}
-
-fn notice(message: String) -> SqlError {
-    SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
 }
 
 /// Runs a CREATE TABLE without LIKE. Adds the notices about merged definitions to `merges`, and returns the others.
@@ -162,7 +159,10 @@ fn merge_inherited(
         let mut inherited = definition::of_table(catalog, parent, &definition::inheritance(is_partition), new)?;
         for column in &inherited.columns {
             if all.columns.iter().any(|candidate| candidate.name == column.name) {
-                notices.push(notice(format!("merging multiple inherited definitions of column \"{}\"", column.name)));
+                notices.push(report::notice(format!(
+                    "merging multiple inherited definitions of column \"{}\"",
+                    column.name
+                )));
             }
             merge_column(catalog, &mut all.columns, column, "inherited column")?;
         }
@@ -192,9 +192,9 @@ fn merge_inherited(
         let inherited_at = all.columns.iter().position(|candidate| candidate.name == *name).filter(|_| !is_partition);
         notices.extend(inherited_at.map(|at| {
             if at == declared_position {
-                notice(format!("merging column \"{name}\" with inherited definition"))
+                report::notice(format!("merging column \"{name}\" with inherited definition"))
             } else {
-                notice(format!("moving and merging column \"{name}\" with inherited definition"))
+                report::notice(format!("moving and merging column \"{name}\" with inherited definition"))
                     .with_detail("User-specified column moved to the position of the inherited column.")
             }
         }));
@@ -207,7 +207,7 @@ fn merge_inherited(
         match check_constraint_name(constraint).filter(|name| inherited.contains(name)) {
             Some(name) => {
                 merge_constraint(&mut all.constraints, constraint);
-                of_checks.push(notice(format!("merging constraint \"{name}\" with inherited definition")));
+                of_checks.push(report::notice(format!("merging constraint \"{name}\" with inherited definition")));
             }
             None => all.constraints.push(constraint.clone()),
         }

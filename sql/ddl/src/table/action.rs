@@ -6,21 +6,12 @@ use analyzer::ddl::{SequenceOptions, TriggerSelection};
 use catalog::{
     Identity, Object, Sequence, Table,
     access::denied,
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
+    error::{SqlError, SqlResult, SqlState, sql_bail},
 };
 use gateway::Gateway;
 use pg::ObjectKind;
 
-use crate::{PendingDdl, constraint::foreign_key, object::sequence};
-
-/// Returns `error`, or with IF EXISTS a "skipping" notice instead.
-fn error_or_skip_notice(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
-    if if_exists {
-        Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{}, skipping", error.message))))
-    } else {
-        Err(error)
-    }
-}
+use crate::{PendingDdl, constraint::foreign_key, object::sequence, report};
 
 /// Returns error 55000: the column is not of the kind `description`.
 pub(super) fn wrong_column_kind_error(table: &Table, column: &str, description: &str) -> SqlError {
@@ -68,7 +59,8 @@ pub(crate) fn drop_identity(
 ) -> SqlResult<Option<SqlError>> {
     match identity_sequence(pending, table, at) {
         Ok(descriptor) => pending.drop_sequence(&descriptor),
-        Err(error) => return error_or_skip_notice(error, if_exists),
+        Err(error) if if_exists => return Ok(Some(report::skipped(&error))),
+        Err(error) => return Err(error),
     }
 
     let mut new = foreign_key::next(table);
@@ -88,7 +80,8 @@ pub(crate) fn drop_expression(
 ) -> SqlResult<Option<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     if table.columns[table.place_of(name)?].generated.is_none() {
-        return error_or_skip_notice(wrong_column_kind_error(table, name, "a generated column"), if_exists);
+        let error = wrong_column_kind_error(table, name, "a generated column");
+        return if if_exists { Ok(Some(report::skipped(&error))) } else { Err(error) };
     }
     if only && !table.family.children.is_empty() {
         sql_bail!(FEATURE_NOT_SUPPORTED, "ALTER TABLE / DROP EXPRESSION must be applied to child tables too");

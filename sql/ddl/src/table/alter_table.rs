@@ -9,7 +9,7 @@ use analyzer::ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Hint};
 use catalog::{
     CatalogSnapshot, Table,
     access::{Class, Securable, denied},
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
 };
 
 use super::{
@@ -22,6 +22,7 @@ use crate::{
     constraint::{enforce_check, foreign_key, not_null},
     object::sequence,
     partition::{self, DdlScope, identity, inheritance, partition_index::current_table},
+    report,
 };
 
 /// The phases of an ALTER TABLE, in execution order, as in PostgreSQL 15. Each subcommand belongs to one phase.
@@ -143,8 +144,7 @@ fn check_relation_kind(alter: &AlterTable, relation: &Securable) -> SqlResult<()
 pub async fn run(scope: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTable) -> SqlResult<Vec<SqlError>> {
     let relation = match pending.catalog.securable_relation(&alter.name.pair()) {
         Err(error) if alter.if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
-            let message = format!("relation \"{}\" does not exist, skipping", alter.name.name);
-            return Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)]);
+            return Ok(vec![report::notice(format!("relation \"{}\" does not exist, skipping", alter.name.name))]);
         }
         relation => relation?,
     };
@@ -312,14 +312,12 @@ fn reject_system_target(catalog: &CatalogSnapshot, table: &Table, action: &Alter
 /// If ADD COLUMN names an existing column, returns the notice for IF NOT EXISTS, or fails with 42701 without it.
 fn existing_column_notice(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlError>> {
     let AlterAction::AddColumn { column, if_not_exists, .. } = action else { return Ok(None) };
-    let message = format!("column \"{}\" of relation \"{}\" already exists", column.name, table.name);
-    match (table.visible().any(|(_, candidate)| candidate.name == column.name), if_not_exists) {
-        (false, _) => Ok(None),
-        (true, true) => {
-            Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_COLUMN, format!("{message}, skipping"))))
-        }
-        (true, false) => Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message)),
+    if table.visible().all(|(_, candidate)| candidate.name != column.name) {
+        return Ok(None);
     }
+    let exists =
+        sql_error!(DUPLICATE_COLUMN, "column \"{}\" of relation \"{}\" already exists", column.name, table.name);
+    report::duplicate(exists, *if_not_exists).map(Some)
 }
 
 /// Returns the notice for ADD CONSTRAINT … USING INDEX, if the constraint has another name than the index.
@@ -328,7 +326,7 @@ fn index_rename_notice(action: &AlterAction) -> Option<SqlError> {
     let old = key.using_index.as_ref()?;
     let new = key.name.as_ref()?;
     let message = format!("ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{old}\" to \"{new}\"");
-    (old != new).then(|| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
+    (old != new).then(|| report::notice(message))
 }
 
 async fn change_with_children(

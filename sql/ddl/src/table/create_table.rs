@@ -7,7 +7,7 @@ use catalog::{
     CatalogSnapshot, ColumnDescriptor, SequenceDescriptor, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
     descriptor::{MAX_COLUMNS, ROW_ID_COLUMN},
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     foreign_key::Deferral,
     name::quoted,
     oids,
@@ -24,6 +24,7 @@ use crate::{
     constraint::{check, foreign_key},
     index::{self, UniqueClause},
     object::extension_members::check_member_relation,
+    report,
 };
 
 /// An optional NOTICE message for the client.
@@ -41,13 +42,9 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
     let name = &create.name;
     let schema = pending.catalog.creation_schema(name, create.temporary)?;
     if pending.catalog.has_relation(&schema, &name.name) {
-        let duplicate = store::duplicate_relation(&name.name);
-        if !create.if_not_exists {
-            return Err(duplicate);
-        }
+        let notice = report::duplicate(store::duplicate_relation(&name.name), create.if_not_exists)?;
         check_member_relation(pending, &schema, &name.name)?;
-        let message = format!("{}, skipping", duplicate.message);
-        return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
+        return Ok(Some(notice));
     }
 
     let mut design = build_definition(create, (schema, name.name.clone()), &pending.catalog)?;

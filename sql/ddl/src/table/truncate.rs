@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use analyzer::ddl::Truncate;
 use catalog::{
     CatalogSnapshot, Table,
-    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
 };
 use gateway::Gateway;
 
-use crate::{PendingDdl, constraint::foreign_key, index, object::sequence};
+use crate::{PendingDdl, constraint::foreign_key, index, object::sequence, report};
 
 /// Returns the tables that a TRUNCATE empties, and a notice for each table that CASCADE adds.
 pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<Table>, Vec<SqlError>)> {
@@ -92,8 +92,7 @@ fn add_referencing_tables(
                     .with_hint(format!("Truncate table \"{child}\" at the same time, or use TRUNCATE ... CASCADE.")));
             }
 
-            let message = format!("truncate cascades to table \"{}\"", child.name);
-            notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+            notices.push(report::notice(format!("truncate cascades to table \"{}\"", child.name)));
             tables.push(Arc::clone(child));
         }
     }
