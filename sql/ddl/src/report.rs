@@ -22,3 +22,8 @@ pub(crate) fn duplicate(error: SqlError, if_not_exists: bool) -> SqlResult<SqlEr
     }
     Ok(SqlError::notice(Severity::Notice, error.sqlstate, format!("{}, skipping", error.message)))
 }
+
+/// Returns error 55000.
+pub(crate) fn wrong_state_error(message: impl Into<String>) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}

@@ -17,6 +17,7 @@ use super::{duplicate_constraint_error, validate};
 use crate::{
     PendingDdl,
     partition::partition_index::{current_table, update_descriptor},
+    report::wrong_state_error,
     table::{alter::AlterScope, column::is_system, hint},
 };
 
@@ -24,14 +25,6 @@ const INHERIT_HINT: &str =
     "You might need to make the existing constraint inheritable using ALTER TABLE ... ALTER CONSTRAINT ... INHERIT.";
 /// The hint of an error about a not-null constraint that is NOT VALID.
 pub(crate) const VALIDATE_HINT: &str = "You might need to validate it using ALTER TABLE ... VALIDATE CONSTRAINT.";
-
-fn wrong_state_error(message: String) -> SqlError {
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-}
-
-fn invalid_definition_error(message: String) -> SqlError {
-    SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
-}
 
 /// Returns the NOT NULL constraints that CREATE TABLE declares or implies, by column. Fails with 42601 if two for one
 /// column contradict each other.
@@ -234,7 +227,7 @@ async fn add(
     }
 
     if scope.only && !clause.no_inherit && !table.family.children.is_empty() {
-        return Err(invalid_definition_error("constraint must be added to child tables too".to_owned())
+        return Err(sql_error!(INVALID_TABLE_DEFINITION, "constraint must be added to child tables too")
             .with_hint("Do not specify the ONLY keyword."));
     }
 
@@ -321,7 +314,7 @@ async fn validate_all(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &
     };
     let members = if root_constraint.no_inherit { vec![table] } else { catalog.descendants(table.id) };
     if scope.only && members.len() > 1 {
-        return Err(invalid_definition_error("constraint must be validated on child tables too".to_owned()));
+        sql_bail!(INVALID_TABLE_DEFINITION, "constraint must be validated on child tables too");
     }
 
     for member in members {
@@ -364,8 +357,8 @@ pub(crate) async fn add_for_primary_key(
 
         let heirs = before.descendants(table.id);
         if let Some(heir) = heirs.iter().skip(1).find(|heir| scope.only && heir.not_null_on(column).is_none()) {
-            let message = format!("column \"{column}\" of table \"{}\" is not marked NOT NULL", heir.name);
-            return Err(invalid_definition_error(message));
+            let name = &heir.name;
+            sql_bail!(INVALID_TABLE_DEFINITION, "column \"{column}\" of table \"{name}\" is not marked NOT NULL");
         }
         if scope.only {
             for heir in heirs.iter().skip(1) {
@@ -392,20 +385,18 @@ fn remove(
     let Some(constraint) = table.not_null_on(column) else { return Ok(()) };
     let name = &table.name;
     if pending.catalog.parents_with_not_null(table, column) > 0 {
-        let message = format!("cannot drop inherited constraint \"{}\" of relation \"{name}\"", constraint.name);
-        return Err(invalid_definition_error(message));
+        let inherited = constraint.name;
+        sql_bail!(INVALID_TABLE_DEFINITION, "cannot drop inherited constraint \"{inherited}\" of relation \"{name}\"");
     }
     if indexes::of(table).any(|index| index.primary && index.key_names().any(|key| key == column)) {
-        return Err(invalid_definition_error(format!("column \"{column}\" is in a primary key")));
+        sql_bail!(INVALID_TABLE_DEFINITION, "column \"{column}\" is in a primary key");
     }
     if hint::is_in_replica_identity(table, column) {
-        return Err(invalid_definition_error(format!("column \"{column}\" is in index used as replica identity")));
+        sql_bail!(INVALID_TABLE_DEFINITION, "column \"{column}\" is in index used as replica identity");
     }
     if table.columns[constraint.at].identity.is_some() {
-        return Err(SqlError::new(
-            identity_state,
-            format!("column \"{column}\" of relation \"{name}\" is an identity column"),
-        ));
+        let message = format!("column \"{column}\" of relation \"{name}\" is an identity column");
+        return Err(SqlError::new(identity_state, message));
     }
 
     update_descriptor(pending, table, |new| new.drop_not_null(constraint.at));

@@ -24,15 +24,11 @@ use pg::{
 };
 
 use super::extension::find_installed;
-use crate::PendingDdl;
+use crate::{PendingDdl, report::wrong_state_error};
 
 /// Stores the next version of the extension `object`.
 pub(super) fn put(pending: &mut PendingDdl, object: &Object, extension: ScriptExtension) {
     pending.put_object(Arc::new(object.changed(Properties::ScriptExtension(extension))));
-}
-
-fn wrong_state_error(message: String) -> SqlError {
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
 /// Returns false for what is temporary, is a part of another object, or is never a member in PostgreSQL.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use analyzer::ddl::{AlterAction, CheckClause, DetachMode};
 use catalog::{
     CatalogSnapshot, Table,
-    error::{SqlError, SqlResult, SqlState, sql_error},
+    error::{SqlResult, sql_error},
 };
 
 use super::{DdlScope, inherited_constraints};
@@ -20,15 +20,11 @@ use crate::{
     constraint::{self, check, foreign_key, validate},
     expressions::copied,
     partition,
+    report::wrong_state_error,
 };
 
 const FINALIZE_HINT: &str =
     "Use ALTER TABLE ... DETACH PARTITION ... FINALIZE to complete the pending detach operation.";
-
-/// Returns error 55000 (`object_not_in_prerequisite_state`).
-fn wrong_state_error(message: String) -> SqlError {
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-}
 
 /// Runs DETACH PARTITION, adding its catalog changes to `pending`. With CONCURRENTLY, only marks the detach as pending.
 /// Fails with 55000 unless the mode (plain, CONCURRENTLY or FINALIZE) fits the partition's state.
@@ -61,7 +57,7 @@ fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode
 
     Err(match (mode, table.family.detach_pending.and_then(|id| catalog.by_id(id))) {
         (DetachMode::Concurrently, _) if has_default => {
-            wrong_state_error("cannot detach partitions concurrently when a default partition exists".to_owned())
+            wrong_state_error("cannot detach partitions concurrently when a default partition exists")
         }
         (DetachMode::Concurrently, Some(other)) => {
             let other = &other.name;

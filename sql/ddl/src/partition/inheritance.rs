@@ -67,7 +67,6 @@ fn is_attached_key(catalog: &CatalogSnapshot, table: &TableDescriptor, name: &st
 /// Fails with 42P16 for ALTER TABLE ONLY with a change that must also apply to the table's children.
 pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult<()> {
     let is_partitioned = table.family.partitioned_by.is_some();
-    let without_only = |error: SqlError| Err(error.with_hint("Do not specify the ONLY keyword."));
     if table.family.children.is_empty() {
         return Ok(());
     }
@@ -94,7 +93,7 @@ pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult
         }
         AlterAction::DropColumn { .. } if is_partitioned => {
             let message = "cannot drop column from only the partitioned table when partitions exist";
-            return without_only(invalid_definition_error(message.to_owned()));
+            return Err(invalid_definition_error(message.to_owned()).with_hint("Do not specify the ONLY keyword."));
         }
         _ => return Ok(()),
     };
@@ -241,9 +240,7 @@ fn inherited_column(
     }
 
     if new.identity.is_some() && now.family.partitioned_by.is_none() {
-        return Err(invalid_definition_error(
-            "cannot recursively add identity column to table that has child tables".to_owned(),
-        ));
+        sql_bail!(INVALID_TABLE_DEFINITION, "cannot recursively add identity column to table that has child tables");
     }
 
     // The rows of a partition draw from the sequence of an identity column as from a default.

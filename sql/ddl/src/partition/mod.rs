@@ -332,33 +332,25 @@ async fn attach_to_parents(
     for parent in parents {
         let name = &parent.name;
         let verb = if is_new { "create" } else { "attach" };
-        match (table.is_temporary(), parent.is_temporary(), bound) {
+        return wrong_kind_error(match (table.is_temporary(), parent.is_temporary(), bound) {
             (true, false, Some(_)) => {
-                return wrong_kind_error(format!(
-                    "cannot {verb} a temporary relation as partition of permanent relation \"{name}\""
-                ));
+                format!("cannot {verb} a temporary relation as partition of permanent relation \"{name}\"")
             }
             (false, true, Some(_)) => {
-                return wrong_kind_error(format!(
-                    "cannot {verb} a permanent relation as partition of temporary relation \"{name}\""
-                ));
+                format!("cannot {verb} a permanent relation as partition of temporary relation \"{name}\"")
             }
-            (false, true, None) => {
-                return wrong_kind_error(format!("cannot inherit from temporary relation \"{name}\""));
-            }
+            (false, true, None) => format!("cannot inherit from temporary relation \"{name}\""),
             (true, true, None) if pending.catalog.is_other_temporary(parent) => {
-                return wrong_kind_error("cannot inherit from temporary relation of another session");
+                "cannot inherit from temporary relation of another session".to_owned()
             }
             (true, true, Some(_)) if table.schema != parent.schema => {
-                return wrong_kind_error(format!(
-                    "cannot {verb} as partition of temporary relation of another session"
-                ));
+                format!("cannot {verb} as partition of temporary relation of another session")
             }
             _ if table.family.materialized.or(parent.family.materialized).is_some() => {
-                return wrong_kind_error("a materialized view takes no part in inheritance");
+                "a materialized view takes no part in inheritance".to_owned()
             }
-            _ => {}
-        }
+            _ => continue,
+        });
     }
 
     let mut new = foreign_key::next(table);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use catalog::{
     ColumnDescriptor, TableDescriptor,
     descriptor::IndexEntryKind,
-    error::{SqlError, SqlResult, SqlState, sql_error},
+    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
     types::{Datum, PgType},
 };
 use proto::{KeyRange, keyspace};
@@ -73,7 +73,7 @@ impl SplitIndex {
         }
 
         if table.primary_key.is_none() {
-            return Err(invalid_parameter_error(format!("table \"{}\" has no primary key to split by", table.name))
+            return Err(sql_error!(INVALID_PARAMETER_VALUE, "table \"{}\" has no primary key to split by", table.name)
                 .with_hint("Its hidden row ids grow: there is nothing to spread before there are rows."));
         }
         Ok(SplitIndex {
@@ -103,10 +103,6 @@ pub fn keys(table: &TableDescriptor, index: Option<&str>, borders: &SplitPoints,
     }
 }
 
-fn invalid_parameter_error(message: impl Into<String>) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-}
-
 fn eval_split_value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> SqlResult<Datum> {
     let compiled = Compiler::new(StatementInputs::default()).assigned(expr, column.column_type, &column.name);
     let scalar = compiled.map_err(|refusal| refusal.into_error(format_args!("the border {expr}")))?;
@@ -120,11 +116,7 @@ fn eval_split_value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> Sq
 
 fn keys_at_values(index: &SplitIndex, rows: &[Vec<Expr>], env: &Env<'_>) -> SqlResult<Keys> {
     if rows.len() >= REGIONS_AT_MOST {
-        return Err(invalid_parameter_error(format!(
-            "{} borders, at most {} at a time",
-            rows.len(),
-            REGIONS_AT_MOST - 1
-        )));
+        sql_bail!(INVALID_PARAMETER_VALUE, "{} borders, at most {} at a time", rows.len(), REGIONS_AT_MOST - 1);
     }
 
     let columns = &index.columns;
@@ -148,16 +140,14 @@ fn evenly_spaced_keys(
 ) -> SqlResult<Keys> {
     let count = usize::try_from(regions).unwrap_or(usize::MAX);
     if !(1..=REGIONS_AT_MOST).contains(&count) {
-        return Err(invalid_parameter_error(format!(
-            "{regions} regions: 1 to {REGIONS_AT_MOST} can be made at a time"
-        )));
+        sql_bail!(INVALID_PARAMETER_VALUE, "{regions} regions: 1 to {REGIONS_AT_MOST} can be made at a time");
     }
 
     if let shards @ 1.. = index.shard_starts.len() {
         if between.is_some() || count > shards {
             let message =
                 format!("an index with {shards} hash shards is split into 1 to {shards} regions, without BETWEEN");
-            return Err(invalid_parameter_error(message));
+            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
         let inner = (1..count).map(|n| index.shard_starts[n * shards / count].clone());
         return Ok(Keys {
@@ -180,10 +170,7 @@ fn evenly_spaced_keys(
     let values = high.checked_sub(low).map_or(0, |last| last.saturating_add(1));
     let regions = u128::from(regions);
     if values < regions {
-        return Err(invalid_parameter_error(format!(
-            "there are no {regions} values of \"{}\" between the two",
-            first.name
-        )));
+        sql_bail!(INVALID_PARAMETER_VALUE, "there are no {regions} values of \"{}\" between the two", first.name);
     }
 
     let step = |n: u128| low + values / regions * n + values % regions * n / regions;

@@ -5,7 +5,7 @@ use analyzer::ddl::Parameter;
 use catalog::{
     configuration::units,
     descriptor::ttl,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, sql_bail, sql_error},
 };
 
 /// The values that a parameter accepts. Ranges include their bounds.
@@ -90,22 +90,19 @@ pub fn of_method(method: &str) -> Option<Definitions> {
     })
 }
 
-fn invalid_parameter_error(message: String) -> SqlError {
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-}
-
 /// Fails with 22023 for a parameter that is unknown, is set twice, or gets an invalid value. RESET accepts any name.
 pub fn check(parameters: &[Parameter], accepted: &[(&str, Values)]) -> SqlResult<()> {
     for (at, (name, value)) in parameters.iter().enumerate() {
         let Some(value) = value else { continue };
         if let Some((prefix, _)) = name.split_once('.') {
-            return Err(invalid_parameter_error(format!("unrecognized parameter namespace \"{prefix}\"")));
+            sql_bail!(INVALID_PARAMETER_VALUE, "unrecognized parameter namespace \"{prefix}\"");
         }
 
         let entry = accepted.iter().find(|(candidate, _)| *candidate == name.as_str());
-        let (_, values) = entry.ok_or_else(|| invalid_parameter_error(format!("unrecognized parameter \"{name}\"")))?;
+        let (_, values) =
+            entry.ok_or_else(|| sql_error!(INVALID_PARAMETER_VALUE, "unrecognized parameter \"{name}\""))?;
         if parameters[..at].iter().any(|(earlier, _)| earlier == name) {
-            return Err(invalid_parameter_error(format!("parameter \"{name}\" specified more than once")));
+            sql_bail!(INVALID_PARAMETER_VALUE, "parameter \"{name}\" specified more than once");
         }
         values.check(name, value)?;
     }
@@ -115,7 +112,7 @@ pub fn check(parameters: &[Parameter], accepted: &[(&str, Values)]) -> SqlResult
 impl Values {
     fn check(self, name: &str, value: &str) -> SqlResult<()> {
         let malformed =
-            |kind: &str| invalid_parameter_error(format!("invalid value for {kind} option \"{name}\": {value}"));
+            |kind: &str| sql_error!(INVALID_PARAMETER_VALUE, "invalid value for {kind} option \"{name}\": {value}");
         let number = value.trim().parse::<f64>().ok().filter(|number| number.is_finite());
         let is_boolean = || {
             let word = value.to_ascii_lowercase();
@@ -142,7 +139,7 @@ impl Values {
         if (least..=most).contains(&number) {
             return Ok(());
         }
-        Err(invalid_parameter_error(format!("value {value} out of bounds for option \"{name}\""))
+        Err(sql_error!(INVALID_PARAMETER_VALUE, "value {value} out of bounds for option \"{name}\"")
             .with_detail(format!("Valid values are between \"{least:.places$}\" and \"{most:.places$}\".")))
     }
 }

@@ -22,10 +22,6 @@ use pg::{
 use super::alter_table;
 use crate::{PendingDdl, constraint::foreign_key, partition::DdlScope, type_name};
 
-fn wrong_kind_error<T>(message: impl Into<String>) -> SqlResult<T> {
-    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message.into()))
-}
-
 /// Returns the oid of a type made by CREATE TYPE … AS. Fails with 42704 if it is unknown, and with 42809 for any other
 /// type.
 fn resolve_composite_type(name: &RelationName, catalog: &CatalogSnapshot) -> SqlResult<u32> {
@@ -33,7 +29,7 @@ fn resolve_composite_type(name: &RelationName, catalog: &CatalogSnapshot) -> Sql
     let oid = type_name::resolve(&named_type, catalog)?.pg_type.oid();
 
     if catalog.shared().type_of(oid).is_none_or(|row| row.relation().is_none()) {
-        return wrong_kind_error(format!("type {name} is not a composite type"));
+        sql_bail!(WRONG_OBJECT_TYPE, "type {name} is not a composite type");
     }
     if catalog.object_with(oid).is_none() {
         return Err(sql_error!(WRONG_OBJECT_TYPE, "type {name} is the row type of another table")
@@ -124,9 +120,9 @@ pub(crate) fn set_type(
 ) -> SqlResult<()> {
     match composite_name {
         None if table.family.of_type().is_none() => {
-            return wrong_kind_error(format!("\"{}\" is not a typed table", table.name));
+            sql_bail!(WRONG_OBJECT_TYPE, "\"{}\" is not a typed table", table.name);
         }
-        Some(_) if !table.family.parents.is_empty() => return wrong_kind_error("typed tables cannot inherit"),
+        Some(_) if !table.family.parents.is_empty() => sql_bail!(WRONG_OBJECT_TYPE, "typed tables cannot inherit"),
         _ => {}
     }
 
@@ -139,7 +135,7 @@ pub(crate) fn set_type(
 /// Fails with 42809 for a subcommand that would make a typed table differ from its type.
 pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
     let is_typed = |table: &Table| table.family.of_type().is_some();
-    wrong_kind_error(match action {
+    let message = match action {
         AlterAction::Attach(other, ..) if catalog.relation(other).is_ok_and(is_typed) => {
             "cannot attach a typed table as partition"
         }
@@ -150,7 +146,8 @@ pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: 
         AlterAction::AlterColumn(_, ColumnAction::SetType { .. }) => "cannot alter column type of typed table",
         AlterAction::Inherit(_) | AlterAction::NoInherit(_) => "cannot change inheritance of typed table",
         _ => return Ok(()),
-    })
+    };
+    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
 }
 
 /// Returns the tables of the composite type with this object id.
