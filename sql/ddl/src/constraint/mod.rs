@@ -89,7 +89,7 @@ pub async fn add(
             for name in &key.columns {
                 table.place_of(name)?;
             }
-            let key = create_table::read_key(key, &table.columns)?;
+            let key = index::read_unique(key, &table.columns)?;
             primary_key::add_key(gateway, pending, table, key, transaction).await
         }
         Constraint::Key(key) => {

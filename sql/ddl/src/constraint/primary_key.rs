@@ -14,9 +14,10 @@ use gateway::Gateway;
 
 use super::{DdlTransaction, foreign_key};
 use crate::{
-    PendingDdl, index,
+    PendingDdl,
+    index::{self, UniqueClause},
     table::{
-        create_table::{self, Key},
+        create_table,
         rewrite::{Rewrite, Source, rewrite},
     },
 };
@@ -26,7 +27,7 @@ pub async fn add_key(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
     table: &Table,
-    key: Key,
+    key: UniqueClause,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     if table.has_primary_key() {
@@ -36,10 +37,10 @@ pub async fn add_key(
         return Err(super::duplicate_constraint_error(table, name));
     }
 
-    let key = match key.beside_rows() {
-        Ok(unique) => return index::add(gateway, pending, table, unique, transaction).await,
-        Err(key) => key,
-    };
+    // A deferrable key may have duplicates for a while, so rows cannot be stored under it.
+    if key.deferral != Deferral::Never {
+        return index::add(gateway, pending, table, key, transaction).await;
+    }
     let constraint =
         key.name.unwrap_or_else(|| pending.catalog.free_name(&table.schema, [&table.name, ""], "pkey", &[]));
 
@@ -72,7 +73,9 @@ pub async fn add_key_using_index(
     name: String,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    let key = Key {
+    let key = UniqueClause {
+        primary: true,
+        nulls_distinct: true,
         name: Some(name),
         columns: old.columns.iter().map(|column| column.at).collect(),
         deferral: Deferral::Never,

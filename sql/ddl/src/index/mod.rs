@@ -53,7 +53,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Maximum attempts to change a table's descriptor when it conflicts with other schema changes.
 const CHANGE_ATTEMPTS: u32 = 200;
 
-/// A UNIQUE constraint with its columns resolved.
+/// A UNIQUE or PRIMARY KEY constraint with its columns resolved.
 pub struct UniqueClause {
     /// The constraint's name, if one was given.
     pub name: Option<String>,
@@ -65,7 +65,7 @@ pub struct UniqueClause {
     pub nulls_distinct: bool,
     /// Whether and how the constraint is deferrable.
     pub deferral: Deferral,
-    /// Whether this is a deferrable PRIMARY KEY, which is implemented as a unique index.
+    /// Whether this is a PRIMARY KEY. A deferrable one is implemented as a unique index.
     pub primary: bool,
     /// The number of hash shards of the index; 0 if it is not sharded.
     pub hash_shards: u8,

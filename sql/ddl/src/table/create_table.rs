@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use analyzer::ddl::{CheckClause, CommitAction, Constraint, CreateTable, ForeignKeyClause, KeyClause, SequenceOptions};
+use analyzer::ddl::{CheckClause, CommitAction, Constraint, CreateTable, SequenceOptions};
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, SequenceDescriptor, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
@@ -81,10 +81,18 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         design.table.primary_key = Some(free);
     }
 
-    let references = design.foreign_keys.clone();
     let mut table = build_descriptor(gateway, pending, design, create).await?;
     super::ttl::set_expression(pending, &mut table, &create.parameters)?;
-    add_foreign_keys(gateway, &pending.catalog, &mut table, &references).await?;
+
+    for constraint in &create.constraints {
+        let Constraint::ForeignKey(clause) = constraint else { continue };
+        let id = gateway.new_oids(&pending.catalog, 1).await?;
+        let key = foreign_key::described(&pending.catalog, &table, clause, id, &[])?;
+        if key.parent == table.id {
+            table.family.referrers = vec![table.id];
+        }
+        table.foreign_keys.push(key);
+    }
     foreign_key::link(pending, &table);
     pending.create(Arc::new(table));
     Ok(None)
@@ -106,24 +114,6 @@ pub fn check_temporary_names(before: &CatalogSnapshot, pending: &PendingDdl) -> 
     Ok(())
 }
 
-/// Adds the foreign keys of a new table.
-async fn add_foreign_keys(
-    gateway: &Gateway,
-    catalog: &CatalogSnapshot,
-    table: &mut TableDescriptor,
-    references: &[ForeignKeyClause],
-) -> SqlResult<()> {
-    for clause in references {
-        let id = gateway.new_oids(catalog, 1).await?;
-        let key = foreign_key::described(catalog, table, clause, id, &[])?;
-        if key.parent == table.id {
-            table.family.referrers = vec![table.id];
-        }
-        table.foreign_keys.push(key);
-    }
-    Ok(())
-}
-
 /// Assigns ids to a new table and its sequences, indexes and checks, and returns its descriptor. Adds the sequences to
 /// `pending`.
 async fn build_descriptor(
@@ -133,7 +123,7 @@ async fn build_descriptor(
     create: &CreateTable,
 ) -> SqlResult<TableDescriptor> {
     let catalog = &Arc::clone(&pending.catalog);
-    let TableDefinition { mut table, sequence_defaults: draws, uniques, checks, .. } = design;
+    let TableDefinition { mut table, sequence_defaults: draws, uniques, checks } = design;
     let mut names = vec![table.name.clone()];
     names.extend(table.primary_key.clone());
     if let Some(duplicate_name) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
@@ -243,7 +233,6 @@ struct TableDefinition {
     sequence_defaults: Vec<(usize, DefaultSequence)>,
     uniques: Vec<UniqueClause>,
     checks: Vec<CheckClause>,
-    foreign_keys: Vec<ForeignKeyClause>,
 }
 
 /// Fails with 54011 for too many columns.
@@ -278,23 +267,24 @@ fn build_definition(
     let is_copied_key =
         |constraint: &Constraint| matches!(constraint, Constraint::Key(key) if key.primary && key.at.0.is_none());
     let inherits_key = create.constraints.iter().any(is_copied_key);
-    let mut key: Option<Key> = None;
+    let mut key: Option<UniqueClause> = None;
     let mut uniques = Vec::new();
     let mut checks = Vec::new();
-    let mut references = Vec::new();
     for constraint in &create.constraints {
         match constraint {
             Constraint::Key(primary) if primary.primary && inherits_key && key.is_some() => {
                 return Err(multiple_keys(&name));
             }
             Constraint::Key(primary) if primary.primary => {
-                set_key(&mut key, &name, read_key(primary, &columns)?).map_err(|error| error.at(primary.at))?
+                let new = index::read_unique(primary, &columns)?;
+                if key.replace(new).is_some() {
+                    return Err(multiple_keys(&name).at(primary.at));
+                }
             }
             Constraint::Key(unique) => uniques.push(index::read_unique(unique, &columns)?),
-            Constraint::ForeignKey(key) => references.push(key.clone()),
             Constraint::Check(check) => checks.push(check.clone()),
-            // An exclusion constraint is added once the table exists, like the indexes that a partition inherits.
-            Constraint::Exclusion(_) => {}
+            // These are added once the table has its id, like the indexes that a partition inherits.
+            Constraint::Exclusion(_) | Constraint::ForeignKey(_) => {}
             // A NOT NULL constraint has been merged into the definition of its column.
             Constraint::NotNull(..) => {}
         }
@@ -314,12 +304,12 @@ fn build_definition(
         ..TableDescriptor::new(TableDescriptor::UNSTORED_ID, name, columns, key)
     };
     super::hint::of_primary_key(&mut table, &included, &hints);
-    Ok(TableDefinition { table, sequence_defaults: draws, uniques, checks, foreign_keys: references })
+    Ok(TableDefinition { table, sequence_defaults: draws, uniques, checks })
 }
 
 /// Removes each UNIQUE constraint that duplicates the primary key or an earlier UNIQUE. If the remaining constraint has
 /// no name, it takes the name of the removed one.
-fn dedup_unique_clauses(key: &mut Option<Key>, clauses: Vec<UniqueClause>) -> Vec<UniqueClause> {
+fn dedup_unique_clauses(key: &mut Option<UniqueClause>, clauses: Vec<UniqueClause>) -> Vec<UniqueClause> {
     let mut distinct_clauses: Vec<UniqueClause> = Vec::new();
     for unique in clauses {
         if !unique.included.is_empty() {
@@ -342,47 +332,14 @@ fn dedup_unique_clauses(key: &mut Option<Key>, clauses: Vec<UniqueClause>) -> Ve
     distinct_clauses
 }
 
-/// A PRIMARY KEY clause with its columns resolved.
-pub struct Key {
-    /// The constraint's name, if one was given.
-    pub name: Option<String>,
-    /// Positions of the key's columns.
-    pub columns: Vec<usize>,
-    /// Whether and how the constraint is deferrable.
-    pub deferral: Deferral,
-    /// The number of hash shards of the primary key; 0 if it is not sharded.
-    pub hash_shards: u8,
-    /// Positions of the columns of INCLUDE. They change nothing, because the whole row is stored under the key.
-    pub included: Vec<usize>,
-    /// The other storage parameters of the key's index, as `name=value`.
-    pub hints: Vec<String>,
-}
-
-impl Key {
-    /// Converts a deferrable primary key into a unique index. Such a key may have duplicates temporarily, so it cannot
-    /// be the key under which rows are stored. Returns any other primary key unchanged as `Err`.
-    pub fn beside_rows(self) -> Result<UniqueClause, Key> {
-        if self.deferral == Deferral::Never {
-            return Err(self);
-        }
-        let Key { name, columns, deferral, hash_shards, included, hints } = self;
-        Ok(UniqueClause { name, columns, included, nulls_distinct: true, deferral, primary: true, hash_shards, hints })
-    }
-}
-
-/// Resolves a table's PRIMARY KEY clause.
-pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Key> {
-    let UniqueClause { name, columns, deferral, hash_shards, included, hints, .. } =
-        index::read_unique(primary, columns)?;
-    Ok(Key { name, columns, deferral, hash_shards, included, hints })
-}
-
 /// Chooses the key under which rows are stored: the primary key, or a new hidden row id if the primary key is missing
 /// or deferrable. Makes the primary key's columns NOT NULL.
 ///
+/// A deferrable key may have duplicates for a while, so rows cannot be stored under it.
+///
 /// Returns the key's name, its columns, and the unique index that enforces a deferrable primary key.
 fn choose_row_key(
-    key: Option<Key>,
+    key: Option<UniqueClause>,
     table: &str,
     columns: &mut Vec<ColumnDescriptor>,
 ) -> (Option<String>, Vec<usize>, Option<UniqueClause>) {
@@ -390,21 +347,15 @@ fn choose_row_key(
         columns[*at].nullable = false;
     }
 
-    match key.map(Key::beside_rows) {
-        Some(Err(key)) => (Some(key.name.unwrap_or_else(|| format!("{table}_pkey"))), key.columns, None),
-        other => {
+    match key {
+        Some(key) if key.deferral == Deferral::Never => {
+            (Some(key.name.unwrap_or_else(|| format!("{table}_pkey"))), key.columns, None)
+        }
+        deferrable => {
             columns.push(row_id());
-            (None, vec![columns.len() - 1], other.and_then(Result::ok))
+            (None, vec![columns.len() - 1], deferrable)
         }
     }
-}
-
-fn set_key(key: &mut Option<Key>, table: &str, new: Key) -> SqlResult<()> {
-    if key.is_some() {
-        return Err(multiple_keys(table));
-    }
-    *key = Some(new);
-    Ok(())
 }
 
 /// Returns error 42P16 for a second primary key.
