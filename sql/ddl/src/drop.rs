@@ -345,14 +345,12 @@ async fn remove(
             pending.put(Arc::new(foreign_key::next(table).with_columns(&kept_positions)));
             alter::remap_referenced_columns(pending, table, &kept_positions);
         }
-        Entity::Default(table, at) => {
-            let mut new = foreign_key::next(table);
+        Entity::Default(table, at) => pending.update(table, |new| {
             new.columns[at].default = None;
             new.columns[at].generated = None;
             new.columns[at].sequence = None;
             new.columns[at].is_virtual = false;
-            pending.put(Arc::new(new));
-        }
+        }),
         Entity::Index(table, _) if address.oid == oids::primary_index(table) => {
             primary_key::drop(gateway, pending, table, transaction).await?;
         }
@@ -390,11 +388,7 @@ fn remove_table(pending: &mut PendingDdl, table: &Table) -> SqlResult<()> {
 fn remove_constraint(pending: &mut PendingDdl, table: &Table, address: Address) {
     match table.foreign_keys.iter().find(|key| key.id == address.oid) {
         Some(key) => foreign_key::remove(pending, table.id, &[key.id]),
-        None => {
-            let mut new = foreign_key::next(table);
-            new.checks.retain(|check| check.id != address.oid);
-            pending.put(Arc::new(new));
-        }
+        None => pending.update(table, |new| new.checks.retain(|check| check.id != address.oid)),
     }
 }
 

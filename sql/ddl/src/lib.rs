@@ -53,7 +53,7 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot, Object, Roles, Sequence, Table,
+    CatalogSnapshot, Object, Roles, Sequence, Table, TableDescriptor,
     access::Securable,
     changes::CatalogChanges,
     database::DatabaseChange,
@@ -160,6 +160,17 @@ impl PendingDdl {
             Arc::make_mut(&mut table).family.parts = parts;
         }
         self.stage_table(table);
+    }
+    /// Puts the next version of `table`, which `change` edits.
+    pub(crate) fn update(&mut self, table: &TableDescriptor, change: impl FnOnce(&mut TableDescriptor)) {
+        let mut new = constraint::foreign_key::next(table);
+        change(&mut new);
+        self.put(Arc::new(new));
+    }
+    /// Like [`Self::update`], for the table with this id. Does nothing if there is none.
+    pub(crate) fn update_by_id(&mut self, id: u32, change: impl FnOnce(&mut TableDescriptor)) {
+        let Some(table) = self.catalog.by_id(id).cloned() else { return };
+        self.update(&table, change);
     }
     /// Like [`Self::put`], for a descriptor that is complete.
     fn stage_table(&mut self, table: Table) {
@@ -323,6 +334,12 @@ impl PendingDdl {
         let roles = Arc::new(roles);
         Arc::make_mut(&mut self.catalog).set_roles(Arc::clone(&roles));
         self.changes.roles = Some(roles);
+    }
+    /// Like [`Self::put_roles`], if the copy was edited at all.
+    fn put_roles_if_changed(&mut self, roles: Roles) {
+        if roles.has_changed_since(self.catalog.roles()) {
+            self.put_roles(roles);
+        }
     }
     /// Sets an object's owner, ACLs and row security policies. If all have their default values, no record is stored.
     pub fn protect(&mut self, object: &Securable, mut protection: Protection) {

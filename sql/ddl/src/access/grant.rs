@@ -450,9 +450,7 @@ pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
     let mut roles = (**catalog.roles()).clone();
     roles.namespace_grants.retain(|grant| grant.role != role);
     super::membership::revoke_grants_by(&mut roles, role);
-    if roles.has_changed_since(catalog.roles()) {
-        pending.put_roles(roles);
-    }
+    pending.put_roles_if_changed(roles);
 
     // The grants that wait for a rewind are in no index.
     let mut records = catalog.protected_for(role);

@@ -303,12 +303,11 @@ fn check_types(
 pub fn link(pending: &mut PendingDdl, child: &TableDescriptor) {
     let parents: BTreeSet<u32> = child.foreign_keys.iter().map(|key| key.parent).collect();
     for parent in parents.into_iter().filter(|parent| *parent != child.id) {
-        let Some(table) = pending.catalog.by_id(parent) else { continue };
-        let mut new = next(table);
-        if !new.family.referrers.contains(&child.id) {
-            new.family.referrers.push(child.id);
-        }
-        pending.put(Arc::new(new));
+        pending.update_by_id(parent, |new| {
+            if !new.family.referrers.contains(&child.id) {
+                new.family.referrers.push(child.id);
+            }
+        });
     }
 }
 
@@ -456,8 +455,7 @@ pub(crate) async fn alter(
     // A new version of the referenced tables makes their writers plan again.
     if change.enforced.is_some() {
         for parent in catalog.with_partitions(key.parent) {
-            let new = next(pending.catalog.by_id(parent.id).unwrap_or(parent));
-            pending.put(Arc::new(new));
+            pending.update_by_id(parent.id, |_| {});
         }
     }
     Ok(())
@@ -488,7 +486,7 @@ async fn validate_and_store(
 /// `referrers` list of each table that it no longer references.
 pub fn remove(pending: &mut PendingDdl, child: u32, removed_ids: &[u32]) {
     let Some(table) = pending.catalog.by_id(child) else { return };
-    let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
+    let mut new = next(table);
     let (removed, remaining): (Vec<_>, Vec<_>) =
         new.foreign_keys.into_iter().partition(|key| removed_ids.contains(&key.id));
     new.foreign_keys = remaining;
@@ -502,10 +500,7 @@ pub fn remove(pending: &mut PendingDdl, child: u32, removed_ids: &[u32]) {
     pending.put(Arc::new(new));
 
     for parent in lost.into_iter().filter(|parent| *parent != child) {
-        let Some(table) = pending.catalog.by_id(parent) else { continue };
-        let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
-        new.family.referrers.retain(|referrer| *referrer != child);
-        pending.put(Arc::new(new));
+        pending.update_by_id(parent, |new| new.family.referrers.retain(|referrer| *referrer != child));
     }
 }
 
@@ -519,12 +514,11 @@ pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: u32)
 /// Makes the foreign keys that rely on the unique index `index` of `parent` rely on its primary key instead.
 pub(crate) fn move_to_primary_key(pending: &mut PendingDdl, parent: &TableDescriptor, index: u32) {
     for child in &parent.family.referrers {
-        let Some(table) = pending.catalog.by_id(*child) else { continue };
-        let mut new = next(table);
-        for key in new.foreign_keys.iter_mut().filter(|key| key.parent == parent.id && key.index == index) {
-            key.index = PRIMARY_INDEX;
-        }
-        pending.put(Arc::new(new));
+        pending.update_by_id(*child, |new| {
+            for key in new.foreign_keys.iter_mut().filter(|key| key.parent == parent.id && key.index == index) {
+                key.index = PRIMARY_INDEX;
+            }
+        });
     }
 }
 
@@ -546,9 +540,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
         }
 
         if referrers != table.family.referrers {
-            let mut new = next(table);
-            new.family.referrers = referrers;
-            pending.put(Arc::new(new));
+            pending.update(table, |new| new.family.referrers = referrers);
         }
     }
     Ok(())

@@ -239,9 +239,7 @@ pub(crate) async fn enforce_check(
     let enforced = CheckDescriptor { enforced: true, not_valid: false, ..table.checks[at].clone() };
     check_rows(gateway, pending, table, &enforced, transaction).await?;
 
-    let mut new = foreign_key::next(table);
-    new.checks[at] = enforced;
-    pending.put(Arc::new(new));
+    pending.update(table, |new| new.checks[at] = enforced);
     Ok(())
 }
 
@@ -286,9 +284,7 @@ pub async fn validate(
         if let Some(at) = table.checks.iter().position(|check| check.name == name) {
             if table.checks[at].not_valid {
                 check_rows(gateway, pending, table, &table.checks[at], transaction).await?;
-                let mut new = foreign_key::next(table);
-                new.checks[at].not_valid = false;
-                pending.put(Arc::new(new));
+                pending.update(table, |new| new.checks[at].not_valid = false);
             }
             return Ok(());
         }
@@ -306,7 +302,7 @@ pub async fn validate(
     }
     validate::foreign_key(gateway, transaction, &pending.catalog, table, key).await?;
 
-    let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
+    let mut new = foreign_key::next(table);
     for foreign_key in new.foreign_keys.iter_mut().filter(|foreign_key| foreign_key.name == name) {
         foreign_key.validated = true;
     }

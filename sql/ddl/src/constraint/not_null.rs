@@ -16,7 +16,7 @@ use catalog::{
 use super::{duplicate_constraint_error, validate};
 use crate::{
     PendingDdl,
-    partition::partition_index::{current_table, update_descriptor},
+    partition::partition_index::current_table,
     report::wrong_state_error,
     table::{alter::AlterScope, column::is_system, hint},
 };
@@ -107,7 +107,7 @@ pub(crate) fn mark_local(pending: &mut PendingDdl, id: u32, columns: &[&str], is
     let constraints = columns.iter().filter_map(|column| table.not_null_on(column));
     let changed = Vec::from_iter(constraints.filter(|constraint| constraint.is_marked_local != is_local));
     if !changed.is_empty() {
-        update_descriptor(pending, &table, |new| {
+        pending.update(&table, |new| {
             for constraint in changed {
                 new.annotate(AnnotationKind::LocalNotNull, table.columns[constraint.at].id, is_local.then(String::new));
             }
@@ -320,7 +320,7 @@ async fn validate_all(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &
     for member in members {
         if let Some(constraint) = member.not_null_on(column).filter(|constraint| constraint.not_valid) {
             validate::not_null(scope.gateway, scope.transaction, member, constraint.at).await?;
-            update_descriptor(pending, member, |new| new.set_not_null(constraint.at, false));
+            pending.update(member, |new| new.set_not_null(constraint.at, false));
         }
     }
     Ok(())
@@ -399,7 +399,7 @@ fn remove(
         return Err(SqlError::new(identity_state, message));
     }
 
-    update_descriptor(pending, table, |new| new.drop_not_null(constraint.at));
+    pending.update(table, |new| new.drop_not_null(constraint.at));
     for id in table.family.children.iter().filter(|_| !constraint.no_inherit) {
         let child = current_table(pending, *id)?;
         let is_only_inherited = child.not_null_on(column).is_some_and(|constraint| !constraint.is_marked_local);
@@ -432,9 +432,7 @@ async fn set_inheritance(
     }
 
     let id = table.columns[constraint.at].id;
-    update_descriptor(pending, table, |new| {
-        new.annotate(AnnotationKind::NotNullNoInherit, id, no_inherit.then(String::new))
-    });
+    pending.update(table, |new| new.annotate(AnnotationKind::NotNullNoInherit, id, no_inherit.then(String::new)));
     if no_inherit {
         for child in &table.family.children {
             mark_local(pending, *child, &[column], true)?;

@@ -190,7 +190,5 @@ fn drop(pending: &mut PendingDdl, database: &Database, contents: &CatalogSnapsho
     for default in pending.catalog.roles().defaults_in(database.id) {
         roles.set_defaults(default.role, default.database, Vec::new());
     }
-    if roles.has_changed_since(pending.catalog.roles()) {
-        pending.put_roles(roles);
-    }
+    pending.put_roles_if_changed(roles);
 }

@@ -114,7 +114,5 @@ fn take_back_settings(pending: &mut PendingDdl, database: u32, settings: &[Inter
         roles.set_defaults(interim.role, Some(database), defaults);
     }
 
-    if roles.has_changed_since(pending.catalog.roles()) {
-        pending.put_roles(roles);
-    }
+    pending.put_roles_if_changed(roles);
 }

@@ -23,9 +23,7 @@ use crate::{
     PendingDdl, index, object,
     partition::{
         DdlScope, check_keys,
-        partition_index::{
-            add_link, clone_parent_index, current_table, find_index, name_of_copy, set_incomplete, update_descriptor,
-        },
+        partition_index::{add_link, clone_parent_index, current_table, find_index, name_of_copy, set_incomplete},
     },
     table::alter,
 };
@@ -50,7 +48,7 @@ pub(crate) async fn run(
         for index_id in table.index_ids().into_iter().filter(|index_id| reads_any_column(table, *index_id, &columns)) {
             if table.annotation(AnnotationKind::IndexColumnNames, index_id).is_some() {
                 let now = current_table(pending, table.id)?;
-                update_descriptor(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, None));
+                pending.update(&now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, None));
             }
             if table.family.partitioned_by.is_some() && links.iter().all(|link| link.own != index_id) {
                 roots.push((table, index_id));
@@ -148,7 +146,7 @@ fn reset_partition_index(
 
     let parameters =
         |id: u32| if id == PRIMARY_INDEX { AnnotationKind::KeyParameters } else { AnnotationKind::Parameters };
-    update_descriptor(pending, &table, |new| {
+    pending.update(&table, |new| {
         new.annotate(parameters(index_id), index_id, root.annotation(parameters(above), above).map(str::to_owned));
         new.annotate(AnnotationKind::IndexStatistics, oid, None);
         new.annotate(AnnotationKind::InheritedIndex, index_id, Some(String::new()));

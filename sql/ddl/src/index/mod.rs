@@ -565,9 +565,6 @@ pub fn not_created(error: SqlError) -> SqlError {
 
 /// Removes an index from a table, and schedules its entries for deletion.
 pub fn remove(pending: &mut PendingDdl, table: &Table, index: u32) {
-    let mut new = (**table).clone();
-    new.indexes.retain(|candidate| candidate.id != index);
-    new.version += 1;
     pending.discard_index((table.storage_id, index));
-    pending.put(Arc::new(new));
+    pending.update(table, |new| new.indexes.retain(|candidate| candidate.id != index));
 }

@@ -141,9 +141,7 @@ fn put_file(pending: &mut PendingDdl, name: &str, contents: Option<&str>) -> Sql
         let message = format!("the files of all extensions hold at most {MAX_FILE_BYTES} bytes");
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Remove unneeded scripts."));
     }
-    if roles.has_changed_since(pending.catalog.roles()) {
-        pending.put_roles(roles);
-    }
+    pending.put_roles_if_changed(roles);
     Ok(())
 }
 

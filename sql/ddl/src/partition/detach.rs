@@ -39,7 +39,7 @@ pub async fn run(
     match mode {
         DetachMode::Immediate => partition::leave(pending, partition.id, Some(table.id))?,
         DetachMode::Concurrently => {
-            partition::update_relationships(pending, table.id, |family| family.detach_pending = Some(partition.id))
+            pending.update_by_id(table.id, |new| new.family.detach_pending = Some(partition.id))
         }
         DetachMode::Finalize => {
             add_bound_as_check(scope, pending, partition).await?;

@@ -7,7 +7,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState, sql_error},
 };
 
-use super::partition_index::{current_table, update_descriptor};
+use super::partition_index::current_table;
 use crate::PendingDdl;
 
 /// Returns the id of the table that owns the sequence of an identity column.
@@ -99,7 +99,7 @@ fn copy(pending: &mut PendingDdl, column: &ColumnDescriptor, first: u32) -> SqlR
         if sequence_owner(&catalog, member_column) != Some(member.id)
             && member_column.identity.or(column.identity).is_some()
         {
-            update_descriptor(pending, member, |new| {
+            pending.update(member, |new| {
                 let member_column = &mut new.columns[at];
                 member_column.identity = column.identity;
                 member_column.sequence = column.sequence;

@@ -362,11 +362,10 @@ async fn attach_to_parents(
     pending.put(Arc::new(new));
 
     for parent in parents {
-        let Some(parent) = pending.catalog.by_id(parent.id) else { continue };
-        let mut parent = foreign_key::next(parent);
-        parent.family.children.push(table.id);
-        parent.family.children.sort_unstable_by_key(|child| pg::oids::drawn_after(parent.id, *child));
-        pending.put(Arc::new(parent));
+        pending.update_by_id(parent.id, |new| {
+            new.family.children.push(table.id);
+            new.family.children.sort_unstable_by_key(|child| pg::oids::drawn_after(parent.id, *child));
+        });
     }
 
     let (Some(_), [parent, ..]) = (bound, parents) else { return Ok(()) };
@@ -379,13 +378,6 @@ async fn attach_to_parents(
         }
     }
     Ok(())
-}
-
-pub(crate) fn update_relationships(pending: &mut PendingDdl, table: u32, change: impl FnOnce(&mut TableRelationships)) {
-    let Some(table) = pending.catalog.by_id(table) else { return };
-    let mut new = foreign_key::next(table);
-    change(&mut new.family);
-    pending.put(Arc::new(new));
 }
 
 /// Returns whether the table is a default partition.
@@ -408,8 +400,8 @@ fn update_partition_constraints(pending: &mut PendingDdl, roots: Vec<u32>) -> Sq
         let constraint = catalog.partition_constraint_text(id)?;
         let existing = pending.catalog.by_id(id).and_then(|table| table.family.partition.as_ref());
         if existing.is_some_and(|existing| existing.constraint != constraint) {
-            update_relationships(pending, id, |family| {
-                if let Some(partition) = &mut family.partition {
+            pending.update_by_id(id, |new| {
+                if let Some(partition) = &mut new.family.partition {
                     partition.constraint.clone_from(&constraint);
                 }
             });
@@ -450,21 +442,21 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
         pending.catalog.by_id(table).map(|descriptor| index_links(&pending.catalog, descriptor)).unwrap_or_default();
 
     for id in &former_parents {
-        let Some(mut parent) = pending.catalog.by_id(*id).map(|parent| foreign_key::next(parent)) else { continue };
-        parent.family.children.retain(|child| *child != table);
-        parent.family.detach_pending.take_if(|child| *child == table);
-        parent.annotate(AnnotationKind::FormerChild, WHOLE, Some(String::new()));
-        for link in &links {
-            parent.annotate(AnnotationKind::FormerIndexChild, link.above, Some(String::new()));
-        }
-        pending.put(Arc::new(parent));
+        pending.update_by_id(*id, |parent| {
+            parent.family.children.retain(|child| *child != table);
+            parent.family.detach_pending.take_if(|child| *child == table);
+            parent.annotate(AnnotationKind::FormerChild, WHOLE, Some(String::new()));
+            for link in &links {
+                parent.annotate(AnnotationKind::FormerIndexChild, link.above, Some(String::new()));
+            }
+        });
     }
 
     if !former_parents.is_empty() {
-        update_relationships(pending, table, |family| {
-            family.parents.retain(|parent| !former_parents.contains(parent));
-            family.partition = None;
-            family.remove_annotations(AnnotationKind::IndexLinks, |_| true);
+        pending.update_by_id(table, |new| {
+            new.family.parents.retain(|parent| !former_parents.contains(parent));
+            new.family.partition = None;
+            new.family.remove_annotations(AnnotationKind::IndexLinks, |_| true);
         });
     }
 

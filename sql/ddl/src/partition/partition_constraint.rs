@@ -48,7 +48,7 @@ async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32
         for (dropped_id, ..) in
             table.partition_constraints().filter(|constraint| keys.iter().all(|(_, key)| key.id != constraint.0))
         {
-            store_constraint_name(pending, table.id, dropped_id, None);
+            pending.update_by_id(table.id, |new| new.annotate(AnnotationKind::PartitionConstraint, dropped_id, None));
         }
         for (child, key) in keys.into_iter().filter(|(_, key)| table.partition_constraint(key.id).is_none()) {
             lacking.entry(key.id).or_insert((child, key, Vec::new())).2.push(table.id);
@@ -68,16 +68,11 @@ async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32
             let base = ancestors.find_map(|up| up.partition_constraint(key.id));
             let base = base.map_or(key.name.as_str(), |(_, name)| name);
             let name = foreign_key::numbered_name(&pending.catalog, child, base);
-            store_constraint_name(pending, partition, key.id, Some(format!("{id},{name}")));
+            let stored = Some(format!("{id},{name}"));
+            pending.update_by_id(partition, |new| new.annotate(AnnotationKind::PartitionConstraint, key.id, stored));
         }
     }
     Ok(())
-}
-
-fn store_constraint_name(pending: &mut PendingDdl, partition: u32, key: u32, constraint: Option<String>) {
-    let Some(mut new) = pending.catalog.by_id(partition).map(|table| foreign_key::next(table)) else { return };
-    new.annotate(AnnotationKind::PartitionConstraint, key, constraint);
-    pending.put(Arc::new(new));
 }
 
 /// Returns the ids of a table and its partitions, depth first and in the order of their bounds. PostgreSQL numbers the

@@ -20,12 +20,7 @@ use catalog::{
 use futures::future::BoxFuture;
 
 use super::DdlScope;
-use crate::{
-    PendingDdl,
-    constraint::{self, foreign_key},
-    index, partition,
-    table::definition,
-};
+use crate::{PendingDdl, constraint, index, partition, table::definition};
 
 /// Why a partition needs an index for one of its parent's.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,23 +81,15 @@ fn nullable_key_column(table: &TableDescriptor, parent: &TableDescriptor, above:
     key.key_names().find(is_nullable).cloned()
 }
 
-pub(crate) fn update_descriptor(pending: &mut PendingDdl, table: &Table, change: impl FnOnce(&mut TableDescriptor)) {
-    let mut new = foreign_key::next(table);
-    change(&mut new);
-    pending.put(Arc::new(new));
-}
-
 pub(crate) fn set_incomplete(pending: &mut PendingDdl, table: &Table, index: u32, is_incomplete: bool) {
-    update_descriptor(pending, table, |new| {
-        new.annotate(AnnotationKind::IncompleteIndex, index, is_incomplete.then(String::new))
-    });
+    pending.update(table, |new| new.annotate(AnnotationKind::IncompleteIndex, index, is_incomplete.then(String::new)));
 }
 
 /// Records one more link of a partition. `is_copy` says that its index was made for the parent's.
 pub(crate) fn add_link(pending: &mut PendingDdl, table: &Table, link: IndexLink, is_copy: bool) {
     let mut links = index_links(&pending.catalog, table);
     links.push(link);
-    update_descriptor(pending, table, |new| {
+    pending.update(table, |new| {
         new.store_index_links(&links);
         if is_copy {
             new.annotate(AnnotationKind::InheritedIndex, link.own, Some(String::new()));
@@ -149,9 +136,7 @@ pub(crate) fn propagate_new_indexes<'a>(
         // A new primary key has the id of a dropped one, but must not take over its `relhassubclass`.
         if added.contains(&PRIMARY_INDEX) {
             let table = current_table(pending, before.id)?;
-            update_descriptor(pending, &table, |new| {
-                new.annotate(AnnotationKind::FormerIndexChild, PRIMARY_INDEX, None)
-            });
+            pending.update(&table, |new| new.annotate(AnnotationKind::FormerIndexChild, PRIMARY_INDEX, None));
         }
 
         let mut incomplete = Vec::new();
@@ -182,7 +167,7 @@ pub(crate) async fn inherit_indexes(
     reason: IndexCloneReason,
 ) -> SqlResult<()> {
     let partition = current_table(pending, table)?;
-    update_descriptor(pending, &partition, |new| new.store_index_links(&[]));
+    pending.update(&partition, |new| new.store_index_links(&[]));
 
     let indexes = current_table(pending, parent)?.index_ids();
     for above in indexes {
@@ -220,7 +205,7 @@ async fn attach_or_create_index(
     if let Some(names) = parent.annotation(AnnotationKind::IndexColumnNames, above).filter(|_| is_copy) {
         let now = current_table(pending, table.id)?;
         let names = Some(names.to_owned());
-        update_descriptor(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, names));
+        pending.update(&now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, names));
     }
     if existing_id.is_none() {
         propagate_new_indexes(scope, pending, &table, false).await?;

@@ -95,9 +95,8 @@ pub(crate) fn drop_expression(
     }
 
     for member in catalog.descendants(table.id) {
-        let mut new = foreign_key::next(member);
-        new.columns[member.place_of(name)?].generated = None;
-        pending.put(Arc::new(new));
+        let at = member.place_of(name)?;
+        pending.update(member, |new| new.columns[at].generated = None);
     }
     Ok(None)
 }
@@ -156,9 +155,7 @@ pub(crate) fn set_triggers_enabled(
                 member.name
             )));
         }
-        let mut new = foreign_key::next(member);
-        new.family.keys_disabled = verb == "DISABLE";
-        pending.put(Arc::new(new));
+        pending.update(member, |new| new.family.keys_disabled = verb == "DISABLE");
     }
     Ok(())
 }
@@ -171,8 +168,7 @@ pub(crate) fn set_rule_enabled(pending: &mut PendingDdl, table: &Table, name: &s
         sql_bail!(UNDEFINED_OBJECT, "rule \"{name}\" for relation \"{}\" does not exist", table.name);
     };
 
-    let mut new = foreign_key::next(table);
-    new.annotate(catalog::annotation::AnnotationKind::RuleState, rule, (state != 'O').then(|| state.to_string()));
-    pending.put(Arc::new(new));
+    let stored = (state != 'O').then(|| state.to_string());
+    pending.update(table, |new| new.annotate(catalog::annotation::AnnotationKind::RuleState, rule, stored));
     Ok(())
 }

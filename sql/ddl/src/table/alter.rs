@@ -94,11 +94,7 @@ impl AlterScope<'_> {
             A::RenameConstraint { old, new } => rename_constraint(pending, table, old, new.clone())?,
             A::Rename(name) => rename_relation(pending, table, &table.name, name)?,
             A::SetSchema(schema) => move_table(pending, table, schema)?,
-            A::RowSecurity(is_on) => {
-                let mut new = foreign_key::next(table);
-                new.family.row_security = *is_on;
-                pending.put(Arc::new(new))
-            }
+            A::RowSecurity(is_on) => pending.update(table, |new| new.family.row_security = *is_on),
             A::ForceRowSecurity(is_on) => force_row_security(pending, table, *is_on),
             A::Owner(to) => {
                 notices.extend(owner::alter(pending, &Securable::table(table), roles::resolve(&catalog, to)?)?)
@@ -697,13 +693,12 @@ fn cannot_cast_error(description: &str, column: &ColumnDescriptor, to: ColumnTyp
 /// `kept_positions[i]` is the old position of the column that is now at position `i`.
 pub(crate) fn remap_referenced_columns(pending: &mut PendingDdl, parent: &Table, kept_positions: &[usize]) {
     for child in parent.family.referrers.iter().filter(|child| **child != parent.id) {
-        let Some(table) = pending.catalog.by_id(*child) else { continue };
-        let mut new = foreign_key::next(table);
-        let keys = new.foreign_keys.iter_mut().filter(|key| key.parent == parent.id);
-        for at in keys.flat_map(|key| &mut key.referenced) {
-            *at = kept_positions.iter().position(|candidate| candidate == at).unwrap_or_default();
-        }
-        pending.put(Arc::new(new));
+        pending.update_by_id(*child, |new| {
+            let keys = new.foreign_keys.iter_mut().filter(|key| key.parent == parent.id);
+            for at in keys.flat_map(|key| &mut key.referenced) {
+                *at = kept_positions.iter().position(|candidate| candidate == at).unwrap_or_default();
+            }
+        });
     }
 }
 

@@ -280,9 +280,7 @@ fn clear_has_missing(
     for member in
         members.into_iter().filter(|candidate| rewritten.iter().any(|(oid, _)| *oid == candidate.address().oid))
     {
-        let mut new = foreign_key::next(member);
-        new.hide_missing_values();
-        pending.put(Arc::new(new));
+        pending.update(member, |new| new.hide_missing_values());
     }
 }
 

@@ -77,9 +77,7 @@ pub async fn run(
         Change::Restore(view) => restore(pending, view).map(|()| Vec::new()),
         Change::Close { name, query, populated } => {
             let table = Arc::clone(pending.catalog.relation(name)?);
-            let mut new = foreign_key::next(&table);
-            new.family.materialized = Some(*populated);
-            pending.put(Arc::new(new));
+            pending.update(&table, |new| new.family.materialized = Some(*populated));
 
             match query {
                 Some((query, columns)) => {
@@ -103,9 +101,7 @@ fn restore(pending: &mut PendingDdl, view: &Table) -> SqlResult<()> {
         return Ok(());
     }
 
-    let mut new = foreign_key::next(&opened);
-    new.family.materialized = view.family.materialized;
-    pending.put(Arc::new(new));
+    pending.update(&opened, |new| new.family.materialized = view.family.materialized);
     Ok(())
 }
 

@@ -89,7 +89,5 @@ pub(super) fn copy_settings<'a>(
         roles.set_defaults(role, database, defaults);
     }
 
-    if roles.has_changed_since(pending.catalog.roles()) {
-        pending.put_roles(roles);
-    }
+    pending.put_roles_if_changed(roles);
 }
