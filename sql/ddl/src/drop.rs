@@ -26,6 +26,7 @@ use system::object_address;
 use super::{PendingDdl, constraint::DdlTransaction, index, object, partition};
 use crate::{
     constraint::{foreign_key, primary_key},
+    expressions::Dependents,
     index::{expression_index, operator_class},
     object::{domain, extension},
     report,
@@ -305,7 +306,8 @@ pub async fn run(
             .with_hint("Use ALTER TYPE ... DROP ATTRIBUTE first."));
     }
 
-    object::follow_dropped_columns(&before, pending, narrowed.clone())?;
+    // An alias list such as `FROM t AS x(a, b, c)` is positional, so it must lose the alias of a dropped column.
+    Dependents::objects_of(&pending.catalog, narrowed.iter().copied()).follow(pending, &before)?;
     let session_snapshot = Arc::clone(&pending.session_snapshot);
     for table in narrowed {
         let scope = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, Object, ObjectDescriptor, Sequence, Table, TableDescriptor,
+    CatalogSnapshot, Object, ObjectDescriptor, Table, TableDescriptor,
     binding::Clause,
     dependency,
     error::{SqlError, SqlResult},
@@ -150,11 +150,6 @@ pub(crate) fn unwritable(name: &str, cause: &SqlError) -> SqlError {
     SqlError::unsupported(format!("such a change of what {name} is made of"))
         .with_detail(cause.message.clone())
         .with_hint("Drop the object, and create it again afterwards.")
-}
-
-/// After a sequence was renamed or moved to another schema, updates the stored definitions that refer to it.
-pub fn follow_sequence(pending: &mut PendingDdl, before: &CatalogSnapshot, old: &Sequence) -> SqlResult<()> {
-    Dependents::of(before, [old.id]).follow(pending, before)
 }
 
 /// Makes the types of the constants in a column's default, checks and indexes explicit, so that they keep their meaning.

@@ -235,12 +235,11 @@ fn check_referenced_objects(catalog: &CatalogSnapshot, definition: &Definition, 
         ObjectKind::Rule => {
             definition.all::<Rule>().try_for_each(|rule| catalog.check_owner(&relation(rule.relation)?))?
         }
-        ObjectKind::Collation => {}
         ObjectKind::OperatorClass | ObjectKind::OperatorFamily => return Ok(()),
         ObjectKind::Function => {
             definition.all().try_for_each(|function| check_trusted(catalog, function, aggregate))?
         }
-        ObjectKind::Schema | ObjectKind::View | ObjectKind::Type | ObjectKind::Operator => {}
+        ObjectKind::Schema | ObjectKind::View | ObjectKind::Type | ObjectKind::Operator | ObjectKind::Collation => {}
         _ => return Err(denied(format!("must be superuser to create {}", object.name))),
     }
 

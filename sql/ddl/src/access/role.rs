@@ -66,7 +66,8 @@ pub async fn run(
 
     let tag = match statement {
         RoleStatement::Create { name, options } => {
-            check_create(admin, options)?;
+            check_may_create_roles(&catalog, "create")?;
+            check_attributes(admin, options, "create", |is_on| is_on)?;
             check_new_name(&roles, name)?;
             let oid = new_role_oid(gateway, &catalog).await?;
             let mut role = Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() };
@@ -213,7 +214,7 @@ fn grant_on_namespaces(
     namespaces: &[String],
     grantees: &[RoleName],
 ) -> SqlResult<&'static str> {
-    deny_unless_superuser(catalog, &[(true, "must be superuser to change privileges on KV namespaces")])?;
+    deny_unless_superuser(catalog, "must be superuser to change privileges on KV namespaces")?;
 
     let all = &mut roles.namespace_grants;
     for namespace in namespaces {
@@ -288,15 +289,17 @@ pub(crate) async fn new_role_oid(gateway: &Gateway, catalog: &CatalogSnapshot) -
     }
 }
 
-/// Takes pairs of a condition and an error message. Fails with 42501 and the message of the first true condition,
-/// unless the user is a superuser.
-fn deny_unless_superuser(catalog: &CatalogSnapshot, refusals: &[(bool, &str)]) -> SqlResult<()> {
-    let first = refusals.iter().find(|(holds, _)| *holds && !catalog.is_superuser());
-    first.map_or(Ok(()), |(_, message)| Err(denied(*message)))
+/// Fails with 42501 and this message, unless the user is a superuser.
+fn deny_unless_superuser(catalog: &CatalogSnapshot, message: &str) -> SqlResult<()> {
+    if catalog.is_superuser() { Ok(()) } else { Err(denied(message)) }
 }
 
-fn lacks_create_role(catalog: &CatalogSnapshot) -> bool {
-    !catalog.roles().may_create_roles(catalog.user())
+/// Fails with 42501 if the user lacks CREATEROLE. `verb` names the command in the error.
+fn check_may_create_roles(catalog: &CatalogSnapshot, verb: &str) -> SqlResult<()> {
+    if catalog.roles().may_create_roles(catalog.user()) {
+        return Ok(());
+    }
+    deny_unless_superuser(catalog, &format!("permission denied to {verb} role"))
 }
 
 /// Fails with 42501 if `options` set an attribute that the user lacks. `counts` says which values count as setting it.
@@ -322,11 +325,6 @@ fn check_attributes(
         }
         _ => Ok(()),
     }
-}
-
-fn check_create(admin: Administrator<'_>, options: &RoleOptions) -> SqlResult<()> {
-    deny_unless_superuser(admin.catalog, &[(lacks_create_role(admin.catalog), "permission denied to create role")])?;
-    check_attributes(admin, options, "create", |is_on| is_on)
 }
 
 /// Checks the privileges for ALTER ROLE. Every user may change their own password.
@@ -363,15 +361,12 @@ fn set_session_default(
         (Some(role), _) if role == catalog.user() => {}
         (Some(role), _) => admin.check_controls(role, "alter")?,
         (None, Some(database)) => catalog.check_owner(&Securable::database(database))?,
-        (None, None) => deny_unless_superuser(catalog, &[(true, "must be superuser to alter settings globally")])?,
+        (None, None) => deny_unless_superuser(catalog, "must be superuser to alter settings globally")?,
     }
 
     let database = database.map(|database| database.id);
-    if let Some(name) = name {
-        deny_unless_superuser(
-            catalog,
-            &[(needs_superuser(name), &format!("permission denied to set parameter \"{name}\""))],
-        )?;
+    if let Some(name) = name.as_ref().filter(|name| needs_superuser(name)) {
+        deny_unless_superuser(catalog, &format!("permission denied to set parameter \"{name}\""))?;
     }
 
     // RESET ALL by a non-superuser keeps the defaults that only a superuser may change.
@@ -530,7 +525,7 @@ fn drop_role(
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
     let catalog = admin.catalog;
-    deny_unless_superuser(catalog, &[(lacks_create_role(catalog), "permission denied to drop role")])?;
+    check_may_create_roles(catalog, "drop")?;
     let Some(oid) = roles.named(name).map(|role| role.oid) else {
         if !if_exists {
             return Err(missing(name));

@@ -11,17 +11,6 @@ use pg::binding::columns_of;
 
 use crate::{PendingDdl, expressions::TableBinder};
 
-/// Builds the descriptor of a new CHECK constraint. `taken_names` are the names of the table's other constraints.
-pub fn described(
-    pending: &PendingDdl,
-    table: &TableDescriptor,
-    clause: CheckClause,
-    id: u32,
-    taken_names: &[String],
-) -> SqlResult<CheckDescriptor> {
-    bound(pending, &pending.binder(table), table, clause, id, taken_names)
-}
-
 /// Like [`described`], for the checks of a new table. Their ids count up from `first_id`.
 pub(crate) fn all_described(
     pending: &PendingDdl,
@@ -35,14 +24,15 @@ pub(crate) fn all_described(
     let mut checks = Vec::new();
     for (id, clause) in (first_id..).zip(clauses) {
         let binder = binder.get_or_insert_with(|| pending.binder(table));
-        let check = bound(pending, binder, table, clause, id, &taken_names)?;
+        let check = described(pending, binder, table, clause, id, &taken_names)?;
         taken_names.push(check.name.clone());
         checks.push(check);
     }
     Ok(checks)
 }
 
-fn bound(
+/// Builds the descriptor of a new CHECK constraint. `taken_names` are the names of the table's other constraints.
+pub(crate) fn described(
     pending: &PendingDdl,
     binder: &TableBinder,
     table: &TableDescriptor,

@@ -215,7 +215,8 @@ async fn add_check(
     let id = gateway.new_oids(&pending.catalog, 1).await?;
     let taken_names: Vec<String> = constraint_names(table);
     let not_valid = not_valid || !clause.enforced;
-    let descriptor = CheckDescriptor { not_valid, ..check::described(pending, table, clause, id, &taken_names)? };
+    let described = check::described(pending, &pending.binder(table), table, clause, id, &taken_names)?;
+    let descriptor = CheckDescriptor { not_valid, ..described };
     if !not_valid {
         check_rows(gateway, pending, table, &descriptor, transaction).await?;
     }

@@ -145,14 +145,12 @@ pub async fn beside_writers(
     let mut job = ScanJob::new(gateway, table, JobKind::IndexBuild);
     loop {
         match fill_batch(gateway, rebuild, &rest, rows, transaction.backend.resources.write_quota()).await {
-            // The backfill is done, but a unique index may still lack an entry. Two duplicate rows share one entry key,
-            // so a writer that deleted one row may have deleted the other's entry. Check the index and repair it.
-            Ok(None) if codec.descriptor.unique => {
-                Box::pin(rebuild.beside_writers(gateway)).await?;
-                job.succeed();
-                return Ok(());
-            }
             Ok(None) => {
+                // A unique index may still lack an entry. Two duplicate rows share one entry key, so a writer that
+                // deleted one row may have deleted the other's entry. Check the index and repair it.
+                if codec.descriptor.unique {
+                    Box::pin(rebuild.beside_writers(gateway)).await?;
+                }
                 job.succeed();
                 return Ok(());
             }

@@ -245,24 +245,20 @@ fn has_class_terms(create: &CreateIndex, index: &ExpressionIndex) -> bool {
     if create.exclusion.is_some() {
         return create.method != "btree";
     }
-    if create.method == "hash" && index.keys.iter().any(|key| needs_hash_term(key.column_type.pg_type)) {
+    let mut types = index.keys.iter().map(|key| key.column_type.pg_type);
+    if create.method == "hash" && types.clone().any(needs_hash_term) {
         return true;
     }
-    let mut types = index.keys.iter().map(|key| key.column_type.pg_type.oid());
-    let has_range_or_path =
-        types.any(|type_oid| pg::extents::is_range(type_oid) || pg::eval::class_terms::is_path(type_oid));
-    let has_cube = index.keys.iter().any(|key| pg::eval::class_terms::is_cube(key.column_type.pg_type.oid()));
-    let has_shape =
-        index.keys.iter().any(|key| pg::spatial_index::SpatialKey::of(key.column_type.pg_type.oid(), -1).is_some());
 
-    let is_useful = ((has_range_or_path || has_cube || has_shape)
-        && matches!(create.method.as_str(), "gist" | "spgist"))
-        || create
-            .keys
-            .iter()
-            .filter_map(|key| key.class.as_ref())
-            .any(|class| pg::terms::is_trigram_class(&class.name));
-    is_useful && !create.unique
+    let has_extent = |type_oid: u32| {
+        pg::extents::is_range(type_oid)
+            || pg::eval::class_terms::is_path(type_oid)
+            || pg::eval::class_terms::is_cube(type_oid)
+            || pg::spatial_index::SpatialKey::of(type_oid, -1).is_some()
+    };
+    let is_spatial = matches!(create.method.as_str(), "gist" | "spgist") && types.any(|ty| has_extent(ty.oid()));
+    let mut classes = create.keys.iter().filter_map(|key| key.class.as_ref());
+    !create.unique && (is_spatial || classes.any(|class| pg::terms::is_trigram_class(&class.name)))
 }
 
 /// Creates an expression, partial or non-B-tree index. Returns a notice if FlareDB cannot store entries for this kind

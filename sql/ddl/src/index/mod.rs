@@ -168,15 +168,13 @@ pub fn unique_index(
             return Err(store::duplicate_relation(&name));
         }
         Some(name) if table.has_constraint(&name) => {
-            sql_bail!(DUPLICATE_OBJECT, "constraint \"{name}\" for relation \"{}\" already exists", table.name);
+            return Err(crate::constraint::duplicate_constraint_error(table, &name));
         }
         Some(name) => name,
-        None => catalog.free_name(
-            &table.schema,
-            [&table.name, &joined(table, &[&unique.columns[..], &unique.included].concat())],
-            "key",
-            taken_names,
-        ),
+        None => {
+            let all = [&unique.columns[..], &unique.included].concat();
+            catalog.free_name(&table.schema, [&table.name, &joined(table, &all)], "key", taken_names)
+        }
     };
 
     let column = |at| IndexColumn { at, descending: false, nulls_first: false };
@@ -287,10 +285,9 @@ pub async fn create(
 
 /// Fails with 0A000 if a key or the predicate of an index reads a system column.
 fn check_no_system_column(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
-    const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
     for text in create.keys.iter().map(|key| &key.expr.text).chain(&create.predicate) {
         let columns = pg::binding::columns_of(text);
-        if columns.iter().any(|name| SYSTEM_COLUMNS.contains(&name.as_str()) && table.position(name).is_none()) {
+        if columns.iter().any(|name| crate::table::column::is_system(name) && table.position(name).is_none()) {
             sql_bail!(FEATURE_NOT_SUPPORTED, "index creation on system columns is not supported");
         }
     }

@@ -1,6 +1,6 @@
 //! Keeps the definitions that refer to a table valid when the table changes.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table,
@@ -65,14 +65,4 @@ pub fn follow(pending: &mut PendingDdl, before: &Table) -> SqlResult<()> {
         dependents.tables.extend(before.expressions().next().map(|_| before.id));
     }
     dependents.follow(pending, &earlier)
-}
-
-/// After DROP COLUMN on `tables`, updates the objects that depend on them. An alias list such as `FROM t AS x(a, b, c)`
-/// is positional, so it must lose the alias of a dropped column.
-pub fn follow_dropped_columns(
-    before: &CatalogSnapshot,
-    pending: &mut PendingDdl,
-    tables: BTreeSet<u32>,
-) -> SqlResult<()> {
-    Dependents::objects_of(&pending.catalog, tables).follow(pending, before)
 }

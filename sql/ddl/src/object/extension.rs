@@ -64,15 +64,10 @@ pub(crate) fn find_installed(catalog: &CatalogSnapshot, name: &str) -> SqlResult
 }
 
 fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> {
-    match version.filter(|version| *version != extension.version) {
-        Some(version) => {
-            let name = extension.name;
-            let message =
-                format!("extension \"{name}\" has no installation script nor update path for version \"{version}\"");
-            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
-        }
-        None => Ok(()),
-    }
+    let Some(version) = version.filter(|version| *version != extension.version) else { return Ok(()) };
+    let name = extension.name;
+    let message = format!("extension \"{name}\" has no installation script nor update path for version \"{version}\"");
+    Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
 }
 
 /// Returns the schema for a new extension's members. Fails with 3F000 if there is none.

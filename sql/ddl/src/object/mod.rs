@@ -41,7 +41,7 @@ use pg::{
     oids,
 };
 
-pub use self::dependents::{check_changed, follow, follow_dropped_columns};
+pub use self::dependents::{check_changed, follow};
 use crate::{PendingDdl, access::authorize, comment, expressions::Dependents, index::operator_class};
 
 /// Parses a text with one statement. Fails with 42601 for a syntax error.

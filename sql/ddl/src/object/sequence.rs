@@ -15,7 +15,7 @@ use catalog::{
 use gateway::Gateway;
 
 use super::extension_members::check_member_relation;
-use crate::{PendingDdl, report, type_name};
+use crate::{PendingDdl, expressions::Dependents, report, type_name};
 
 /// Runs CREATE SEQUENCE. Returns a notice if IF NOT EXISTS skips the statement.
 pub async fn create(
@@ -142,10 +142,7 @@ fn resolve_owned_by(
     schema: &str,
 ) -> SqlResult<Owner> {
     let table = catalog.relation(table)?;
-    let at = table.position(column).filter(|at| !table.columns[*at].hidden);
-    let at = at.ok_or_else(|| {
-        sql_error!(UNDEFINED_COLUMN, "column \"{column}\" of relation \"{}\" does not exist", table.name)
-    })?;
+    let at = table.place_of(column)?;
 
     if table.schema != schema {
         sql_bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "sequence must be in same schema as table it is linked to");
@@ -207,11 +204,8 @@ pub fn rename(pending: &mut PendingDdl, old: &Sequence, name: &str) -> SqlResult
     if pending.catalog.has_relation(&old.schema, name) {
         return Err(store::duplicate_relation(name));
     }
-    store_descriptor(
-        pending,
-        old,
-        SequenceDescriptor { name: name.to_owned(), version: old.version + 1, ..(**old).clone() },
-    )
+    let new = SequenceDescriptor { name: name.to_owned(), version: old.version + 1, ..(**old).clone() };
+    store_descriptor(pending, old, new)
 }
 
 /// Sets [`SequenceDescriptor::unlogged`]. Fails with 42P16 for a temporary sequence.
@@ -250,7 +244,7 @@ pub(crate) fn store_descriptor(pending: &mut PendingDdl, old: &Sequence, new: Se
     let before = Arc::clone(&pending.catalog);
     let is_moved = (&old.schema, &old.name) != (&new.schema, &new.name);
     pending.put_sequence(old, Arc::new(new));
-    if is_moved { crate::expressions::follow_sequence(pending, &before, old) } else { Ok(()) }
+    if is_moved { Dependents::of(&before, [old.id]).follow(pending, &before) } else { Ok(()) }
 }
 
 /// Returns the sequence with the options of ALTER SEQUENCE applied. Omitted options keep their values.

@@ -123,7 +123,7 @@ async fn add_bound_as_check(scope: DdlScope<'_>, pending: &mut PendingDdl, parti
             enforced: true,
             at: Default::default(),
         };
-        let added = check::described(pending, member, clause, id, &taken_names)?;
+        let added = check::described(pending, &pending.binder(member), member, clause, id, &taken_names)?;
 
         for check in member.checks.iter().filter(|check| member.id == partition.id && !check.not_valid) {
             if !inherited_constraints::differ(&catalog, (member, &check.expr), (member, &added.expr))? {

@@ -177,8 +177,14 @@ impl AlterScope<'_> {
         if draws.is_none() {
             default::bind(pending, &mut new, at, Position::default())?;
         }
-        if let Some(text) = new.columns[at].generated.clone() {
-            return self.fill_generated(pending, table, new, &text).await;
+        if let Some(text) = &new.columns[at].generated {
+            if new.columns[at].is_virtual {
+                return self.put_virtual(pending, new, at).await;
+            }
+            let computed = Expression::assigned(text, &pending.catalog.saying(table, text), &new.columns[at])?;
+            self.conversions.add(table, at, Source::Generated(Arc::new(computed)), true);
+            pending.put(Arc::new(new));
+            return Ok(());
         }
 
         let source = match draws {
@@ -213,16 +219,12 @@ impl AlterScope<'_> {
             }
         };
 
-        let Some(source) = source else {
-            if !new.columns[at].nullable && new.columns[at].missing.is_none() {
-                let reader = self.transaction.reader(self.gateway, &[table]).await?;
-                validate::no_rows(&reader, &new, at).await?;
-            }
-            pending.put(Arc::new(new));
-            return Ok(());
-        };
-
-        self.conversions.add(table, at, source, true);
+        if let Some(source) = source {
+            self.conversions.add(table, at, source, true);
+        } else if !new.columns[at].nullable && new.columns[at].missing.is_none() {
+            let reader = self.transaction.reader(self.gateway, &[table]).await?;
+            validate::no_rows(&reader, &new, at).await?;
+        }
         pending.put(Arc::new(new));
         Ok(())
     }
@@ -241,26 +243,6 @@ impl AlterScope<'_> {
         let at = new.columns.len() - 1;
         set_missing_value(new, at, &default.eval(&[], &self.transaction.evaluator)?);
         Ok(None)
-    }
-
-    /// Adds a generated column, the last column of `new`. For a stored one, plans a rewrite that computes its value for
-    /// the existing rows.
-    async fn fill_generated(
-        &self,
-        pending: &mut PendingDdl,
-        table: &Table,
-        new: TableDescriptor,
-        text: &str,
-    ) -> SqlResult<()> {
-        let at = new.columns.len() - 1;
-        if new.columns[at].is_virtual {
-            return self.put_virtual(pending, new, at).await;
-        }
-
-        let computed = Expression::assigned(text, &pending.catalog.saying(table, text), &new.columns[at])?;
-        self.conversions.add(table, at, Source::Generated(Arc::new(computed)), true);
-        pending.put(Arc::new(new));
-        Ok(())
     }
 
     /// Puts `new`, whose virtual column at position `at` has got an expression, into `pending`. Fails with 23502 if
@@ -409,11 +391,9 @@ impl AlterScope<'_> {
 
         let column = &table.columns[at];
         if column.generated.is_some() && using.is_some() {
-            return Err(SqlError::new(
-                SqlState("42611"),
-                "cannot specify USING when altering type of generated column",
-            )
-            .with_detail(format!("Column \"{}\" is a generated column.", column.name)));
+            let message = "cannot specify USING when altering type of generated column";
+            return Err(SqlError::new(SqlState("42611"), message)
+                .with_detail(format!("Column \"{}\" is a generated column.", column.name)));
         }
 
         let mut new = foreign_key::next(table);
@@ -637,14 +617,12 @@ fn check_column_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> S
 /// Fails with 42601 for SET DEFAULT or DROP DEFAULT of an identity column or a generated column.
 fn check_default_alterable(table: &TableDescriptor, column: &ColumnDescriptor, action: &ColumnAction) -> SqlResult<()> {
     let name = &column.name;
-    let (error, instead) = match (column.identity, &column.generated) {
-        (Some(_), _) => (identity_column_error(table, name), "IDENTITY"),
-        (_, Some(_)) => {
-            let message = format!("column \"{name}\" of relation \"{}\" is a generated column", table.name);
-            (SqlError::syntax(message), "EXPRESSION")
-        }
+    let (kind, instead) = match (column.identity, &column.generated) {
+        (Some(_), _) => ("an identity", "IDENTITY"),
+        (_, Some(_)) => ("a generated", "EXPRESSION"),
         (None, None) => return Ok(()),
     };
+    let error = SqlError::syntax(format!("column \"{name}\" of relation \"{}\" is {kind} column", table.name));
     match action {
         ColumnAction::SetDefault(_) => Err(error),
         ColumnAction::DropDefault if column.is_virtual => Err(error),
@@ -653,10 +631,6 @@ fn check_default_alterable(table: &TableDescriptor, column: &ColumnDescriptor, a
         }
         _ => Ok(()),
     }
-}
-
-fn identity_column_error(table: &TableDescriptor, column: &str) -> SqlError {
-    SqlError::syntax(format!("column \"{column}\" of relation \"{}\" is an identity column", table.name))
 }
 
 /// Returns error 55000 with the reason why the column cannot become an identity column.

@@ -368,11 +368,8 @@ async fn change_with_children(
     }
 
     if matches!(action, AlterAction::AddConstraint { constraint: Constraint::Key(_) | Constraint::Exclusion(_), .. }) {
-        let scope = DdlScope {
-            gateway: altering.gateway,
-            transaction: altering.transaction,
-            session_snapshot: altering.session_snapshot,
-        };
+        let &AlterScope { gateway, transaction, session_snapshot, .. } = altering;
+        let scope = DdlScope { gateway, transaction, session_snapshot };
         crate::partition::partition_index::propagate_new_indexes(scope, pending, table, altering.only).await?;
     }
 

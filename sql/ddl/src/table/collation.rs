@@ -1,12 +1,10 @@
 //! The collations of a table's columns, and the limits on what a table can do with them (PostgreSQL manual, 24.2).
 //! Pure logic, without I/O.
 
-use std::sync::Arc;
-
 use analyzer::Analyzer;
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, TableDescriptor,
+    CatalogSnapshot, TableDescriptor,
     annotation::AnnotationKind,
     descriptor::IndexEntryKind,
     error::{SqlError, SqlResult, SqlState, sql_bail},
@@ -100,15 +98,6 @@ pub fn name_of(catalog: &CatalogSnapshot, oid: u32) -> RelationName {
     }
 }
 
-/// Returns the COLLATE clause that gives a copy of a column its collation, or `None` if it needs none.
-pub fn of_column(
-    catalog: &CatalogSnapshot,
-    table: &TableDescriptor,
-    column: &ColumnDescriptor,
-) -> Option<RelationName> {
-    table.declared_collation(column).map(|oid| name_of(catalog, oid))
-}
-
 /// Returns the COLLATE clause for each column of a table that stores the result of `statement`. Fails with 42P22 for
 /// a column with conflicting collations.
 pub fn of_result(catalog: &CatalogSnapshot, statement: &pg::Statement) -> SqlResult<Vec<Option<RelationName>>> {
@@ -146,12 +135,7 @@ pub fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()
     if catalog.of_kind(ObjectKind::Collation).next().is_none() {
         return Ok(());
     }
-    ColumnCollations { catalog: catalog.shared() }.check_indexes(table)
-}
-
-/// Looks up the collations of columns.
-struct ColumnCollations {
-    catalog: Arc<dyn Catalog>,
+    check_indexes(&*catalog.shared(), table)
 }
 
 /// Fails with 0A000 for an operator class that compares bytes, as the classes for patterns do.
@@ -167,47 +151,42 @@ fn check_unique(column_type: ColumnType) -> SqlResult<()> {
     if column_type.has_collated_keys() { Ok(()) } else { Err(SqlError::unsupported(feature())) }
 }
 
-impl ColumnCollations {
-    /// Returns true if the column at position `at` can have equal values with different texts.
-    fn is_nondeterministic(&self, table: &TableDescriptor, at: usize) -> bool {
-        let column = &table.columns[at];
-        let of_type = || Some(self.catalog.type_of(column.column_type.pg_type.oid())?.collation);
-        let collator = table
-            .declared_collation(column)
-            .or_else(of_type)
-            .and_then(|oid| self.catalog.collation(oid)?.rules.collator);
-        collator.is_some_and(|collator| !collator.is_deterministic())
+/// Returns true if the column at position `at` can have equal values with different texts.
+fn is_nondeterministic(catalog: &dyn Catalog, table: &TableDescriptor, at: usize) -> bool {
+    let column = &table.columns[at];
+    let of_type = || Some(catalog.type_of(column.column_type.pg_type.oid())?.collation);
+    let collator =
+        table.declared_collation(column).or_else(of_type).and_then(|oid| catalog.collation(oid)?.rules.collator);
+    collator.is_some_and(|collator| !collator.is_deterministic())
+}
+
+fn check_indexes(catalog: &dyn Catalog, table: &TableDescriptor) -> SqlResult<()> {
+    let is_merging = |at: &usize| is_nondeterministic(catalog, table, *at);
+    let unique = table.indexes.iter().filter(|index| index.unique).flat_map(|index| &index.columns);
+    for at in unique.map(|key| key.at).chain(table.key.iter().copied()).filter(is_merging) {
+        check_unique(table.columns[at].column_type)?;
+    }
+    for index in &table.indexes {
+        let keys = index.columns.iter().zip(table.annotations(AnnotationKind::OperatorClasses, index.id));
+        for (_, class) in keys.filter(|(key, _)| is_merging(&key.at)) {
+            check_operator_class(Some(class))?;
+        }
     }
 
-    fn check_indexes(&self, table: &TableDescriptor) -> SqlResult<()> {
-        let is_merging = |at: &usize| self.is_nondeterministic(table, *at);
-        let unique = table.indexes.iter().filter(|index| index.unique).flat_map(|index| &index.columns);
-        for at in unique.map(|key| key.at).chain(table.key.iter().copied()).filter(is_merging) {
-            check_unique(table.columns[at].column_type)?;
-        }
-        for index in &table.indexes {
-            let keys = index.columns.iter().zip(table.annotations(AnnotationKind::OperatorClasses, index.id));
-            for (_, class) in keys.filter(|(key, _)| is_merging(&key.at)) {
-                check_operator_class(Some(class))?;
+    for index in &table.expression_indexes {
+        for (key, clauses) in index.keys.iter().zip(index.clauses().keys) {
+            let key = Expression::computed(&key.expr, table)?;
+            if key.collator().is_none_or(|collator| collator.is_deterministic()) {
+                continue;
+            }
+            check_operator_class(clauses.class.as_ref().map(|class| class.name.as_str()))?;
+            if !matches!(index.entries, IndexEntryKind::None | IndexEntryKind::Values | IndexEntryKind::ClassTerms) {
+                return Err(SqlError::unsupported("such an index on a key with a nondeterministic collation"));
+            }
+            if index.unique {
+                check_unique(key.gives())?;
             }
         }
-
-        for index in &table.expression_indexes {
-            for (key, clauses) in index.keys.iter().zip(index.clauses().keys) {
-                let key = Expression::computed(&key.expr, table)?;
-                if key.collator().is_none_or(|collator| collator.is_deterministic()) {
-                    continue;
-                }
-                check_operator_class(clauses.class.as_ref().map(|class| class.name.as_str()))?;
-                if !matches!(index.entries, IndexEntryKind::None | IndexEntryKind::Values | IndexEntryKind::ClassTerms)
-                {
-                    return Err(SqlError::unsupported("such an index on a key with a nondeterministic collation"));
-                }
-                if index.unique {
-                    check_unique(key.gives())?;
-                }
-            }
-        }
-        Ok(())
     }
+    Ok(())
 }

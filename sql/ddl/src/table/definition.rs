@@ -281,14 +281,6 @@ pub fn inheritance(is_partition: bool) -> LikeClause {
     }
 }
 
-fn bare_column_definition(column: &ColumnDescriptor) -> ColumnDefinition {
-    ColumnDefinition {
-        name: column.name.clone(),
-        type_name: Some(type_name::of(column.column_type)),
-        ..ColumnDefinition::default()
-    }
-}
-
 /// Returns the parts of a column's definition that `like` includes.
 pub fn column(
     catalog: &CatalogSnapshot,
@@ -299,14 +291,16 @@ pub fn column(
     let annotation =
         |topic, is_included: bool| table.annotation(topic, column.id).filter(|_| is_included).map(str::to_owned);
     Ok(ColumnDefinition {
-        collation: collation::of_column(catalog, table, column),
+        name: column.name.clone(),
+        type_name: Some(type_name::of(column.column_type)),
+        collation: table.declared_collation(column).map(|oid| collation::name_of(catalog, oid)),
         storage: like.storage.then(|| catalog::toast::storage(table, column).to_string()),
         compression: annotation(AnnotationKind::Compression, like.compression),
         not_null: table
             .not_null_on(&column.name)
             .map(|constraint| NotNullClause { name: Some(constraint.name.clone()), no_inherit: constraint.no_inherit }),
         value: copied_column_value(catalog, column, like)?,
-        ..bare_column_definition(column)
+        ..ColumnDefinition::default()
     })
 }
 
