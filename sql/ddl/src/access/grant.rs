@@ -169,8 +169,7 @@ pub fn run(
     // This is no error, because a script may walk over all schemas that psql lists.
     if !own_names.is_empty() {
         let message = "the privileges on the members of the schema flaredb are fixed, and have not changed";
-        let warning = report::warning(message);
-        execution.warnings.push(warning.with_hint("The members of pg_monitor can read its views."));
+        execution.warnings.push(report::warning(message).with_hint("The members of pg_monitor can read its views."));
     }
     Ok(execution.warnings)
 }

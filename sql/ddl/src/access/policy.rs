@@ -102,10 +102,8 @@ pub async fn run(
         }
         (_, Some(at)) => protection.policies.remove(at),
         (_, None) if skips => {
-            return Ok(vec![report::notice(format!(
-                "policy \"{name}\" for relation \"{}\" does not exist, skipping",
-                table.name
-            ))]);
+            let message = format!("policy \"{name}\" for relation \"{}\" does not exist, skipping", table.name);
+            return Ok(vec![report::notice(message)]);
         }
         (_, None) => {
             sql_bail!(UNDEFINED_OBJECT, "{} does not exist", describe_policy(name));

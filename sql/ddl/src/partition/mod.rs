@@ -159,10 +159,8 @@ fn merge_inherited(
         let mut inherited = definition::of_table(catalog, parent, &definition::inheritance(is_partition), new)?;
         for column in &inherited.columns {
             if all.columns.iter().any(|candidate| candidate.name == column.name) {
-                notices.push(report::notice(format!(
-                    "merging multiple inherited definitions of column \"{}\"",
-                    column.name
-                )));
+                let message = format!("merging multiple inherited definitions of column \"{}\"", column.name);
+                notices.push(report::notice(message));
             }
             merge_column(catalog, &mut all.columns, column, "inherited column")?;
         }
