@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use analyzer::{Analyzer, ExpressionScope, Place};
+use catalog::access::SYSTEM_COLUMNS;
 use pg::{
     Catalog, Result, Runtime, SessionSnapshot, Value,
     catalog::{Key, PG_TRIGGER, Relation, StoredSql, Trigger as TriggerRow},
@@ -14,8 +15,6 @@ use pg::{
     tree::{CastForm, Expr, ExprKind, Var},
 };
 
-/// The names of the system columns, by their `attnum` from −1 downwards.
-const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "cmin", "xmax", "cmax", "tableoid"];
 /// The system columns that identify a version of a row.
 const VERSION_COLUMNS: [&str; 2] = ["xmin", "ctid"];
 /// The `ctid` of a row that is not stored: `(4294967295,0)`.

@@ -343,10 +343,7 @@ fn no_equality_error() -> SqlError {
 }
 
 fn conjuncts(condition: &Expr) -> Vec<&Expr> {
-    match &condition.kind {
-        ExprKind::Bool(BoolOp::And, parts) => parts.iter().flat_map(conjuncts).collect(),
-        _ => vec![condition],
-    }
+    pg::eval::predicate::operands(BoolOp::And, condition)
 }
 
 fn reads_outer_row(expr: &Expr) -> bool {

@@ -3,6 +3,7 @@
 use std::{cell::Cell, collections::BTreeMap};
 
 use analyzer::deparse::Deparser;
+use catalog::indexes::order_words;
 use pg::{
     eval::as_column,
     quoted,
@@ -159,12 +160,8 @@ impl<'a> ExprWriter<'a> {
     }
 
     pub fn sort_keys(&self, keys: &[SortKey]) -> Property {
-        let with_order = |(text, key): (String, &SortKey)| match (key.order.descending, key.order.nulls_first) {
-            (false, false) => text,
-            (false, true) => text + " NULLS FIRST",
-            (true, false) => text + " DESC NULLS LAST",
-            (true, true) => text + " DESC",
-        };
+        let with_order =
+            |(text, key): (String, &SortKey)| text + order_words(key.order.descending, key.order.nulls_first);
         Property::List(self.columns(keys.iter().map(|key| key.column)).into_iter().zip(keys).map(with_order).collect())
     }
 }

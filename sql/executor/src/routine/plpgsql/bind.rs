@@ -4,6 +4,7 @@
 use std::{cell::RefCell, rc::Rc};
 
 use analyzer::{Precedence, Variables};
+use catalog::access::SYSTEM_COLUMNS;
 use pg::{
     Error, Result, SqlState, Value,
     eval::{Operand, Scalar},
@@ -15,9 +16,6 @@ use plpgsql::{Scope, TypeClass, VariableConflict, VariableId};
 
 use super::{FunctionCall, types::RowShape};
 use crate::routine::data_type;
-
-/// The columns that every table has.
-const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
 
 /// The position that stands for a system column of a trigger's row OLD or NEW.
 const SYSTEM_COLUMN_POSITION_MARKER: usize = usize::MAX;
