@@ -75,36 +75,19 @@ fn render(scrape: ScrapeRegistry, server: &Server) -> String {
 
 fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
     let counters = server.sql_listener.counters();
-    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     scrape.gauge("up", "1 when /readyz says that the node serves.", server.readiness().is_ok().into());
     scrape.gauge("memory_limit_bytes", "The value of --memory.", server.settings.memory.bytes() as u64);
-    scrape.gauge(
-        "memory_resident_bytes",
-        "Resident memory of the process, without files.",
-        platform::memory::ResidentMemory::now().anonymous_bytes as u64,
-    );
+    let resident_bytes = platform::memory::ResidentMemory::now().anonymous_bytes as u64;
+    scrape.gauge("memory_resident_bytes", "Resident memory of the process, without files.", resident_bytes);
 
-    scrape.gauge(
-        "column_block_bytes",
-        "Memory of the column blocks.",
-        server.node.kv_service().map_or(0, kv::Service::block_bytes) as u64,
-    );
-    scrape.gauge(
-        "vector_graph_bytes",
-        "Memory of the graphs of vector indexes.",
-        server.node.kv_service().map_or(0, kv::Service::graph_bytes) as u64,
-    );
-    scrape.gauge(
-        "row_cache_bytes",
-        "Memory of the row cache.",
-        server.node.kv_service().map_or(0, kv::Service::row_cache_bytes) as u64,
-    );
+    let service = server.node.kv_service();
+    let cached = |bytes: fn(&kv::Service) -> usize| service.map_or(0, bytes) as u64;
+    scrape.gauge("column_block_bytes", "Memory of the column blocks.", cached(kv::Service::block_bytes));
+    scrape.gauge("vector_graph_bytes", "Memory of the graphs of vector indexes.", cached(kv::Service::graph_bytes));
+    scrape.gauge("row_cache_bytes", "Memory of the row cache.", cached(kv::Service::row_cache_bytes));
 
-    scrape.counter(
-        "write_delay_milliseconds_total",
-        "Time by which writes were delayed because compaction or a follower was behind.",
-        server.node.kv_service().map_or(0, kv::Service::write_delay_ms),
-    );
+    let help = "Time by which writes were delayed because compaction or a follower was behind.";
+    scrape.counter("write_delay_milliseconds_total", help, service.map_or(0, kv::Service::write_delay_ms));
     if let Some(subject) = server.tls.as_ref().and_then(|tls| tls.subject()) {
         scrape.gauge("certificate_expiry_timestamp_seconds", "When node.crt expires.", subject.expires as u64);
     }
@@ -126,7 +109,6 @@ fn add_task_metrics(scrape: &ScrapeRegistry, tasks: &[kv::supervisor::TaskStatus
 }
 
 fn add_job_metrics(scrape: &ScrapeRegistry, server: &Server) {
-    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     scrape.counter("cron_failed_runs_total", "Runs of cron jobs that failed.", load(&server.cron_failures.runs));
     scrape.counter("ttl_failed_jobs_total", "TTL jobs that ended with an error.", load(&server.ttl_failures.jobs));
     scrape.counter("ttl_failed_rows_total", "Rows that a TTL job could not delete.", load(&server.ttl_failures.rows));
@@ -135,7 +117,6 @@ fn add_job_metrics(scrape: &ScrapeRegistry, server: &Server) {
 fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {
     let counters = server.sql_listener.counters();
     let gateway = server.sql_listener.gateway();
-    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
 
     scrape.gauge("sql_sessions_limit", "The value of --max-connections.", server.settings.max_connections as u64);
     scrape.counter("sql_connections_refused_total", "Logins that were refused.", load(&counters.refused_connections));
@@ -154,8 +135,8 @@ fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {
     scrape.counter("sql_conflicts_total", "Statements that failed with 40001 or 40P01.", load(&counters.conflicts));
 
     if let Some(waits) = server.node.kv_service().map(kv::Service::lock_wait_counts) {
-        let ended = [(vec!["granted"], load(&waits.granted)), (vec!["deadlock"], load(&waits.deadlocks))];
-        scrape.counters("lock_waits_total", "Waits in this store's lock queues that have ended.", &["outcome"], &ended);
+        let ended = [("granted", &waits.granted), ("deadlock", &waits.deadlocks)];
+        scrape.outcomes("lock_waits_total", "Waits in this store's lock queues that have ended.", &ended);
         let seconds = Counter::with_opts(opts("lock_wait_seconds_total", "Time spent in this store's lock queues."));
         scrape.register(seconds, |seconds| seconds.inc_by(load(&waits.waited_us) as f64 / 1e6));
     }
@@ -182,18 +163,10 @@ fn add_storage_metrics(scrape: &ScrapeRegistry, server: &Server) {
     scrape.gauge("disk_capacity_bytes", "Size of the data directory's file system.", disk.capacity_bytes);
     scrape.gauge("disk_available_bytes", "Free space of the data directory's file system.", disk.available_bytes);
 
-    scrape.gauges(
-        "build_info",
-        "Always 1; the label is the release.",
-        &["release"],
-        &[(vec![&version.build().release], 1)],
-    );
+    let build = version.build();
+    scrape.gauges("build_info", "Always 1; the label is the release.", &["release"], &[(vec![&build.release], 1)]);
     scrape.gauge("cluster_version", "The active cluster version.", version.current().active.into());
-    scrape.gauge(
-        "build_cluster_version",
-        "The highest cluster version of this build.",
-        version.build().max_version.into(),
-    );
+    scrape.gauge("build_cluster_version", "The highest cluster version of this build.", build.max_version.into());
 
     for statistic in server.node.engine_statistics() {
         let values = Vec::from_iter(statistic.values.iter().map(|(family, value)| (vec![*family], *value)));
@@ -206,20 +179,12 @@ fn add_link_metrics(scrape: &ScrapeRegistry, links: &[node::links::LinkStatus]) 
     let labelled = || stores.iter().map(|store| vec![store.as_str()]).zip(links);
 
     let relayed = Vec::from_iter(labelled().map(|(store, link)| (store, u64::from(link.relay.is_some()))));
-    scrape.gauges(
-        "link_relayed",
-        "1 while the link to a store is down or slow, and a peer relays.",
-        &["store"],
-        &relayed,
-    );
+    let help = "1 while the link to a store is down or slow, and a peer relays.";
+    scrape.gauges("link_relayed", help, &["store"], &relayed);
 
     let latencies = labelled().map(|(store, link)| (store, link.latency.map(|latency| latency.as_secs_f64())));
-    scrape.seconds_gauges(
-        "link_latency_seconds",
-        "Mean round trip of the direct link, unless it is down.",
-        &["store"],
-        latencies,
-    );
+    let help = "Mean round trip of the direct link, unless it is down.";
+    scrape.seconds_gauges("link_latency_seconds", help, &["store"], latencies);
 }
 
 fn add_clock_metrics(scrape: &ScrapeRegistry, pd: &impl kv::Pd) {
@@ -240,7 +205,6 @@ fn add_damage_metrics(scrape: &ScrapeRegistry, server: &Server) {
     scrape.gauge("store_replaced_timestamp_seconds", help, last.map_or(0, |time| time.as_secs()));
     let help = "Reads of the store's files that the disk has failed.";
     scrape.counter("disk_read_errors_total", help, damage.read_errors().total());
-    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     scrape.counter("scrub_bytes_total", "Bytes that the scrubber has verified.", load(&scrubber.counts.bytes));
     scrape.counter("scrub_passes_total", "The scrubber's passes over all files.", load(&scrubber.counts.passes));
 }
@@ -310,32 +274,20 @@ fn add_replication_metrics(scrape: &ScrapeRegistry, status: &ReplicationStatus) 
 }
 
 fn add_verify_metrics(scrape: &ScrapeRegistry, counts: &node::verify::periodic::VerifyCounts) {
-    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    let values = [
-        (vec!["equal"], load(&counts.equal)),
-        (vec!["differs"], load(&counts.differs)),
-        (vec!["incomplete"], load(&counts.incomplete)),
-    ];
-    scrape.counters("verify_regions_total", "Regions compared by the slow pass.", &["outcome"], &values);
+    let outcomes = [("equal", &counts.equal), ("differs", &counts.differs), ("incomplete", &counts.incomplete)];
+    scrape.outcomes("verify_regions_total", "Regions compared by the slow pass.", &outcomes);
 }
 
 fn add_gc_metrics(scrape: &ScrapeRegistry, counts: &node::gc::GcCounts) {
-    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let description = "Old versions and rollback records that this node has had deleted.";
     scrape.counter("gc_records_total", description, load(&counts.records));
     scrape.counter("gc_sweeps_total", "Walks over a region for old versions.", load(&counts.sweeps));
 }
 
 fn add_follower_read_metrics(scrape: &ScrapeRegistry, counts: &kv::FollowerReads) {
-    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    let values = [
-        (vec!["served"], load(&counts.served)),
-        (vec!["behind"], load(&counts.behind)),
-        (vec!["locked"], load(&counts.locked)),
-    ];
-    let description =
-        "Requests to read the past from this store, which need not lead; served here, or left to the leader.";
-    scrape.counters("past_reads_total", description, &["outcome"], &values);
+    let outcomes = [("served", &counts.served), ("behind", &counts.behind), ("locked", &counts.locked)];
+    let help = "Requests to read the past from this store, which need not lead; served here, or left to the leader.";
+    scrape.outcomes("past_reads_total", help, &outcomes);
 
     let description = "Current reads by key that this node's follower replicas served under a read lease.";
     scrape.counter("follower_lease_reads_total", description, load(&counts.under_lease));
@@ -387,6 +339,12 @@ impl ScrapeRegistry {
         });
     }
 
+    /// Adds counters with the label `outcome`.
+    fn outcomes(&self, name: &str, help: &str, counters: &[(&str, &AtomicU64)]) {
+        let values = Vec::from_iter(counters.iter().map(|(outcome, counter)| (vec![*outcome], load(counter))));
+        self.counters(name, help, &["outcome"], &values);
+    }
+
     fn counters(&self, name: &str, help: &str, labels: &[&str], values: &LabeledValues<'_>) {
         self.register(IntCounterVec::new(opts(name, help), labels), |counters| {
             for (label_values, n) in values {
@@ -394,6 +352,10 @@ impl ScrapeRegistry {
             }
         });
     }
+}
+
+fn load(counter: &AtomicU64) -> u64 {
+    counter.load(Ordering::Relaxed)
 }
 
 fn opts(name: &str, help: &str) -> Opts {
