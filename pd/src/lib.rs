@@ -80,7 +80,7 @@ pub use catalog_lease::CatalogLeases;
 pub use cluster::Cluster;
 pub use gateways::Gateways;
 pub use groups::PlacementGroups;
-pub use meta::{MetaError, MetaStore, MetaWrite};
+pub use meta::{MetaError, MetaStore, MetaWrite, Records};
 pub use operator::Operators;
 pub use rules::{GcRules, Rules};
 pub use safe_point::SafePoint;

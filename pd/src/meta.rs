@@ -1,11 +1,17 @@
 //! The interface to PD's durable state: keys of region 1, implemented by `node` and, in tests, by a map.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use bytes::Bytes;
+use prost::Message;
 use proto::{KeyRange, wire::RegionError};
 
 /// One durable change: set a key, or remove it when there is no value.
 pub type MetaWrite = (Bytes, Option<Bytes>);
+
+/// PD's durable records, by key.
+pub type Records = BTreeMap<Bytes, Bytes>;
 
 /// An error from reading or writing PD's durable state.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -38,4 +44,25 @@ pub trait MetaStore: Send + Sync + 'static {
     /// Confirms that this node still led region 1 in this term at some instant after the call began. It uses the leader
     /// lease if that is valid, and otherwise asks a quorum.
     async fn confirm(&self) -> Result<(), MetaError>;
+}
+
+pub(crate) fn corrupt(key: &Bytes, reason: impl ToString) -> MetaError {
+    MetaError::Corrupt { key: key.clone(), reason: reason.to_string() }
+}
+
+pub(crate) fn decode<M: Message + Default>(key: &Bytes, value: &Bytes) -> Result<M, MetaError> {
+    M::decode(value.clone()).map_err(|error| corrupt(key, error))
+}
+
+pub(crate) fn load<M: Message + Default>(durable: &Records, key: &Bytes) -> Result<Option<M>, MetaError> {
+    durable.get(key).map(|value| decode(key, value)).transpose()
+}
+
+pub(crate) fn load_u64(durable: &Records, key: &Bytes) -> Result<Option<u64>, MetaError> {
+    let Some(value) = durable.get(key) else { return Ok(None) };
+    crate::keys::decode_u64(value).ok_or_else(|| corrupt(key, format!("{} bytes, not 8", value.len()))).map(Some)
+}
+
+pub(crate) fn put(key: Bytes, message: &impl Message) -> MetaWrite {
+    (key, Some(message.encode_to_vec().into()))
 }

@@ -29,7 +29,6 @@ use std::{
     },
 };
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::{
     ClusterId, KeyRange, PD_REGION, Peer, Region, StoreId, Term,
@@ -47,6 +46,7 @@ use crate::{
     admin::Operations,
     ids::{self, NextIds, Sequence},
     keys,
+    meta::load_u64,
     planner::PlanningInputs,
     tso::timekeeper::Timekeeper,
     violations,
@@ -182,12 +182,12 @@ impl Service {
     /// Loads PD's persisted state and starts the service. In a new cluster, it first registers the initial stores.
     pub async fn start(meta: Arc<dyn MetaStore>, settings: Settings, now: ClockReading) -> Result<Service, MetaError> {
         let durable: BTreeMap<_, _> = meta.scan(&keys::all()).await?.into_iter().collect();
-        let bound = load_u64(&durable, keys::window())?.unwrap_or(0);
-        let callers = load_u64(&durable, keys::next_id(Sequence::Callers))?;
-        let cluster_ids = load_u64(&durable, keys::next_id(Sequence::Cluster))?;
-        let published = load_u64(&durable, keys::catalog_version())?.unwrap_or(0);
+        let bound = load_u64(&durable, &keys::window())?.unwrap_or(0);
+        let callers = load_u64(&durable, &keys::next_id(Sequence::Callers))?;
+        let cluster_ids = load_u64(&durable, &keys::next_id(Sequence::Cluster))?;
+        let published = load_u64(&durable, &keys::catalog_version())?.unwrap_or(0);
         let stores = stores::load_or_bootstrap(&*meta, &durable, settings.cluster, &settings.founders).await?;
-        let store_ids = load_u64(&durable, keys::next_id(Sequence::Stores))?;
+        let store_ids = load_u64(&durable, &keys::next_id(Sequence::Stores))?;
         let largest_store = stores.iter().map(|store| store.id).max().unwrap_or(0);
         let ids = NextIds::restore(callers, cluster_ids, largest_bootstrap_id(&settings));
         let ids = ids.with_stores(store_ids, largest_store);
@@ -468,12 +468,6 @@ fn success_outcome(body: pd_response::Body) -> CallOutcome {
 fn largest_bootstrap_id(settings: &Settings) -> u64 {
     let peers = settings.founded.iter().flat_map(|r| r.peers.iter().map(|p| p.id.0).chain([r.id.0]));
     peers.chain(settings.founders.iter().map(|s| s.id)).max().unwrap_or(0)
-}
-
-fn load_u64(durable: &BTreeMap<Bytes, Bytes>, key: Bytes) -> Result<Option<u64>, MetaError> {
-    let Some(value) = durable.get(&key) else { return Ok(None) };
-    let corrupt = || MetaError::Corrupt { key: key.clone(), reason: format!("{} bytes, not 8", value.len()) };
-    keys::decode_u64(value).ok_or_else(corrupt).map(Some)
 }
 
 #[cfg(test)]

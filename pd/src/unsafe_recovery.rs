@@ -3,17 +3,14 @@
 //! Ids and timestamps that the lost stores handed out must never be reused, so both counters are moved ahead. The lost
 //! stores are marked as removed, so that they are refused if they come back.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use prost::Message;
 use proto::{
     StoreId,
     keyspace::FIRST_USER_TABLE,
     wire::{self, StoreState},
 };
 
-use crate::{MetaError, MetaWrite, ids::Sequence, keys, tso::WINDOW_MS};
+use crate::{MetaError, MetaWrite, Records, ids::Sequence, keys, meta, tso::WINDOW_MS};
 
 /// How far an unsafe recovery advances the id counters, so that no id issued by the lost stores is reused. This is far
 /// more ids than a surviving replica can have missed, yet small next to the 32-bit range of table ids.
@@ -23,16 +20,13 @@ pub const IDS_SKIPPED: u64 = 1 << 20;
 /// surviving replica's copy of those records, and the stores `surveyed` take part in the recovery. `largest_id` is the
 /// largest store, region or peer id seen anywhere, and `physical_ms` is the present physical part of timestamps.
 pub fn writes(
-    durable: &BTreeMap<Bytes, Bytes>,
+    durable: &Records,
     lost: &[StoreId],
     surveyed: &[StoreId],
     largest_id: u64,
     physical_ms: u64,
 ) -> Result<Vec<MetaWrite>, MetaError> {
-    let number = |key: &Bytes| match durable.get(key) {
-        None => Ok(0),
-        Some(value) => keys::decode_u64(value).ok_or_else(|| corrupt(key, format!("{} bytes, not 8", value.len()))),
-    };
+    let number = |key: &Bytes| meta::load_u64(durable, key).map(Option::unwrap_or_default);
 
     let callers = keys::next_id(Sequence::Callers);
     let cluster = keys::next_id(Sequence::Cluster);
@@ -52,25 +46,25 @@ pub fn writes(
     ];
 
     for (key, value) in durable.iter().filter(|(key, _)| keys::is_store(key)) {
-        let store = wire::Store::decode(value.clone()).map_err(|e| corrupt(key, e.to_string()))?;
+        let store: wire::Store = meta::decode(key, value)?;
         // A replaced store could otherwise return, with a history that the recovered regions do not share. A surveyed
         // one must return, because regions may go on from its replicas.
         let id = StoreId(store.id);
         let is_retired = store.state() == StoreState::Removed && !store.replaced_at.is_empty();
         if lost.contains(&id) || (is_retired && !surveyed.contains(&id)) {
             let removed = wire::Store { state: StoreState::Removed as i32, replaced_at: String::new(), ..store };
-            writes.push((key.clone(), Some(removed.encode_to_vec().into())));
+            writes.push(meta::put(key.clone(), &removed));
         }
     }
     Ok(writes)
 }
 
-fn corrupt(key: &Bytes, reason: String) -> MetaError {
-    MetaError::Corrupt { key: key.clone(), reason }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use prost::Message;
+
     use super::*;
 
     #[test]

@@ -1,7 +1,5 @@
 //! Drives the operations of administrators ([`crate::admin`]): stores them and their holds, and takes their steps.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use prost::Message;
 use proto::{
@@ -15,7 +13,7 @@ use proto::{
 
 use super::{RequestError, Service, State};
 use crate::{
-    ClockReading, MetaError, MetaWrite,
+    ClockReading, MetaError, MetaWrite, Records,
     admin::{
         CANCELLED_BY_HAND, Operations,
         holds::{self, HoldChange},
@@ -24,7 +22,7 @@ use crate::{
         refusal, refused,
         region_change::not_ready_reason,
     },
-    keys,
+    keys, meta,
     operator::{OperatorId, Plan},
 };
 
@@ -60,21 +58,14 @@ impl From<MetaError> for ActionError {
 }
 
 /// Decodes the records of one kind, with their sequence numbers.
-fn load_records<M: Message + Default>(
-    durable: &BTreeMap<Bytes, Bytes>,
-    key_of: fn(u64) -> Bytes,
-) -> Result<Vec<(u64, M)>, MetaError> {
-    let mut records = Vec::new();
-    for (key, value) in durable.range(key_of(0)..=key_of(u64::MAX)) {
-        let corrupt = |reason: String| MetaError::Corrupt { key: key.clone(), reason };
-        let sequence = keys::decode_u64(&key[key.len() - 8..]).unwrap_or_default();
-        records.push((sequence, M::decode(value.clone()).map_err(|error| corrupt(error.to_string()))?));
-    }
-    Ok(records)
+fn load_records<M: Message + Default>(durable: &Records, key_of: fn(u64) -> Bytes) -> Result<Vec<(u64, M)>, MetaError> {
+    let sequence = |key: &Bytes| keys::decode_u64(&key[key.len() - 8..]).unwrap_or_default();
+    let records = durable.range(key_of(0)..=key_of(u64::MAX));
+    records.map(|(key, value)| Ok((sequence(key), meta::decode(key, value)?))).collect()
 }
 
 /// Reads the operations from PD's durable records.
-pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>) -> Result<Operations, MetaError> {
+pub(super) fn load(durable: &Records) -> Result<Operations, MetaError> {
     let mut operations = Operations::default();
     for (_, operation) in load_records(durable, keys::operation)? {
         operations.put(Operation { attempts: 0, blocked_since_ms: None, ..operation });
@@ -83,7 +74,7 @@ pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>) -> Result<Operations, MetaE
 }
 
 /// Reads the holds from PD's durable records.
-pub(super) fn load_holds(durable: &BTreeMap<Bytes, Bytes>) -> Result<Vec<HoldChange>, MetaError> {
+pub(super) fn load_holds(durable: &Records) -> Result<Vec<HoldChange>, MetaError> {
     Ok(load_records(durable, keys::hold)?.into_iter().map(|(number, hold)| (number, Some(hold))).collect())
 }
 
@@ -92,7 +83,7 @@ fn hold_writes(changes: &[HoldChange]) -> impl Iterator<Item = MetaWrite> {
 }
 
 fn operation_write(operation: &Operation) -> MetaWrite {
-    (keys::operation(operation.sequence), Some(operation.encode_to_vec().into()))
+    meta::put(keys::operation(operation.sequence), operation)
 }
 
 impl State {

@@ -1,9 +1,5 @@
 //! Turns plans into running operators: persists the ids that a plan needs, then starts it.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use prost::Message;
 use proto::{
     StoreId,
     wire::{
@@ -14,10 +10,10 @@ use proto::{
 
 use super::{RequestError, Service, State};
 use crate::{
-    ClockReading, MetaError,
+    ClockReading, MetaError, Records,
     admin::CANCELLED_BY_HAND,
     ids::Sequence,
-    keys,
+    keys, meta,
     operator::{OperatorId, Plan},
     planner::{self, PlanningInputs},
     scheduler::SCHEDULERS,
@@ -33,13 +29,11 @@ const LOOK_AGAIN_MS: u64 = 10_000;
 const SETTINGS_FORMAT: u32 = 1;
 
 /// Reads the names of the disabled schedulers from PD's durable records.
-pub(super) fn disabled_schedulers(durable: &BTreeMap<Bytes, Bytes>) -> Result<Vec<String>, MetaError> {
+pub(super) fn disabled_schedulers(durable: &Records) -> Result<Vec<String>, MetaError> {
     let key = keys::settings();
-    let Some(value) = durable.get(&key) else { return Ok(vec![]) };
-    let corrupt = |reason: String| MetaError::Corrupt { key: key.clone(), reason };
-    let settings = PdSettings::decode(value.clone()).map_err(|e| corrupt(e.to_string()))?;
+    let Some(settings) = meta::load::<PdSettings>(durable, &key)? else { return Ok(vec![]) };
     if settings.format != SETTINGS_FORMAT {
-        return Err(corrupt(format!("format {}, this program knows {SETTINGS_FORMAT}", settings.format)));
+        return Err(meta::corrupt(&key, format!("format {}, this program knows {SETTINGS_FORMAT}", settings.format)));
     }
     Ok(settings.disabled_schedulers)
 }
@@ -198,7 +192,7 @@ impl Service {
         if has_changed {
             let settings =
                 PdSettings { format: SETTINGS_FORMAT, disabled_schedulers: disabled.iter().cloned().collect() };
-            self.write(vec![(keys::settings(), Some(settings.encode_to_vec().into()))]).await?;
+            self.write(vec![meta::put(keys::settings(), &settings)]).await?;
             self.state.lock().rules.disabled = disabled;
         }
         Ok(())

@@ -1,8 +1,5 @@
 //! Receives placement rules from the gateways, and persists the newest.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use prost::Message;
 use proto::{
     placement::RULES_BYTES_MAX,
@@ -10,15 +7,14 @@ use proto::{
 };
 
 use super::{RequestError, Service};
-use crate::{MetaError, keys, placement_rules::PlacementRules};
+use crate::{MetaError, Records, keys, meta, placement_rules::PlacementRules};
 
 /// Reads the placement rules from PD's durable records, with the snapshot at which a gateway has read them.
-pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>) -> Result<(PlacementRules, u64), MetaError> {
+pub(super) fn load(durable: &Records) -> Result<(PlacementRules, u64), MetaError> {
     let key = keys::placement_rules();
-    let Some(value) = durable.get(&key) else { return Ok((PlacementRules::default(), 0)) };
-    let corrupt = |reason: String| MetaError::Corrupt { key: key.clone(), reason };
-    let message = wire::PlacementRules::decode(value.clone()).map_err(|error| corrupt(error.to_string()))?;
-    let rules = PlacementRules::try_from(&message).map_err(|error| corrupt(error.to_string()))?;
+    let stored: Option<wire::PlacementRules> = meta::load(durable, &key)?;
+    let Some(message) = stored else { return Ok((PlacementRules::default(), 0)) };
+    let rules = PlacementRules::try_from(&message).map_err(|error| meta::corrupt(&key, error))?;
     Ok((rules, message.read_ts))
 }
 
@@ -47,7 +43,7 @@ impl Service {
         }
 
         if differs {
-            self.write(vec![(keys::placement_rules(), Some(message.encode_to_vec().into()))]).await?;
+            self.write(vec![meta::put(keys::placement_rules(), message)]).await?;
             let mut state = self.state.lock();
             state.cluster.set_placement_rules(rules);
             state.apply_settings();

@@ -1,31 +1,21 @@
 //! The PD service's part of garbage collection: receives the nodes' GC reports, sends them the safe point, and advances
 //! it. Also persists the service safe points.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use prost::Message;
 use proto::{StoreId, wire};
 
-use super::{RequestError, Service, load_u64};
+use super::{RequestError, Service};
 use crate::{
-    ClockReading, GcRules, MetaError, SafePoint, keys,
+    ClockReading, GcRules, MetaError, Records, SafePoint, keys, meta,
     safe_point::{Report, SafePointGrant},
     service_safe_points::{self, Refusal},
 };
 
 /// Reads the GC safe point and the service safe points from PD's durable records.
-pub(super) fn load(
-    durable: &BTreeMap<Bytes, Bytes>,
-    rules: GcRules,
-    now: ClockReading,
-) -> Result<SafePoint, MetaError> {
-    let chosen = proto::Timestamp(load_u64(durable, keys::safe_point())?.unwrap_or(0));
+pub(super) fn load(durable: &Records, rules: GcRules, now: ClockReading) -> Result<SafePoint, MetaError> {
+    let chosen = proto::Timestamp(meta::load_u64(durable, &keys::safe_point())?.unwrap_or(0));
     let mut state = SafePoint::restore(rules, chosen, now.monotonic_ms);
 
-    let key = keys::service_safe_points();
-    let stored = durable.get(&key).cloned().unwrap_or_default();
-    state.services = Message::decode(stored).map_err(|error| MetaError::Corrupt { key, reason: error.to_string() })?;
+    state.services = meta::load(durable, &keys::service_safe_points())?.unwrap_or_default();
     Ok(state)
 }
 
@@ -41,7 +31,7 @@ impl Service {
         let start = proto::Timestamp(self.oracle.lock().tso.last().0 + 1);
         let Some(after) = service_safe_points::with_recoveries(&before, plans, start) else { return Ok(()) };
 
-        self.write(vec![(keys::service_safe_points(), Some(after.encode_to_vec().into()))]).await?;
+        self.write(vec![meta::put(keys::service_safe_points(), &after)]).await?;
         tracing::warn!(%start, "an unsafe recovery has begun a new timeline: slots and subscriptions cannot go on");
         self.state.lock().safe_point.services = after;
         Ok(())
@@ -68,7 +58,7 @@ impl Service {
         let obstacle = match service_safe_points::changed(&before, change, now, safe_point) {
             Ok(after) if after == before => None,
             Ok(after) => {
-                self.write(vec![(keys::service_safe_points(), Some(after.encode_to_vec().into()))]).await?;
+                self.write(vec![meta::put(keys::service_safe_points(), &after)]).await?;
                 self.state.lock().safe_point.services = after;
                 None
             }

@@ -4,10 +4,6 @@
 //! Nodes of cluster version 8 do not tell their flags, and one of them may have a long retention. So until all members
 //! have told theirs, PD keeps as much of the past as it has found when it took office.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use prost::Message;
 use proto::{
     StoreId, Timestamp,
     settings::{ClusterSettings, GC_RETENTION_MAX_MS, Setting},
@@ -15,7 +11,7 @@ use proto::{
 };
 
 use super::{Service, State, stores::record_write};
-use crate::{MetaError, base_settings::BaseSettings, keys, rules::MERGE_PART};
+use crate::{MetaError, Records, base_settings::BaseSettings, keys, meta, rules::MERGE_PART};
 
 /// PD's part of the cluster's settings.
 pub(super) struct SettingsState {
@@ -28,14 +24,12 @@ pub(super) struct SettingsState {
 impl SettingsState {
     /// Reads the base values from PD's durable records. `last_ms` is the time at which the previous PD has stopped.
     pub(super) fn load(
-        durable: &BTreeMap<Bytes, Bytes>,
+        durable: &Records,
         defaults: ClusterSettings,
         safe_point: Timestamp,
         last_ms: u64,
     ) -> Result<SettingsState, MetaError> {
-        let key = keys::base_settings();
-        let record = durable.get(&key).cloned().unwrap_or_default();
-        let stored = Message::decode(record).map_err(|error| MetaError::Corrupt { key, reason: error.to_string() })?;
+        let stored: ClusterSettings = meta::load(durable, &keys::base_settings())?.unwrap_or_default();
 
         let base = BaseSettings { durable: stored, ..BaseSettings::default() };
         let inherited_past_ms = match safe_point {
@@ -108,7 +102,7 @@ impl Service {
         let mut writes = Vec::from_iter(changed.iter().map(record_write));
         if base.durable != stored {
             tracing::info!(settings = ?base.durable, "the nodes' flags become settings of the cluster");
-            writes.push((keys::base_settings(), Some(base.durable.encode_to_vec().into())));
+            writes.push(meta::put(keys::base_settings(), &base.durable));
         }
         if !writes.is_empty() {
             self.write(writes).await?;

@@ -1,9 +1,5 @@
 //! Loads the stores' records, registers new stores, and retires those that they have replaced.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use prost::Message;
 use proto::{
     ClusterId, PD_REGION, StoreId,
     wire::{self, RegisterStoreRequest, RegisterStoreResponse},
@@ -11,8 +7,8 @@ use proto::{
 
 use super::{RequestError, Service};
 use crate::{
-    ClockReading, MetaError, MetaStore, MetaWrite, cluster::DISCONNECTED_AFTER_MS, encryption, ids::Sequence, keys,
-    succession,
+    ClockReading, MetaError, MetaStore, MetaWrite, Records, cluster::DISCONNECTED_AFTER_MS, encryption, ids::Sequence,
+    keys, meta, succession,
 };
 
 /// The maximum number of stores in a cluster, not counting removed ones. It is below [`StoreId::PID_PREFIXES`].
@@ -24,26 +20,22 @@ const UUID_LEN: usize = 16;
 /// the initial stores `founders`. In a new fork, it clears the addresses, which are those of the original's nodes.
 pub(super) async fn load_or_bootstrap(
     meta: &dyn MetaStore,
-    durable: &BTreeMap<Bytes, Bytes>,
+    durable: &Records,
     cluster: ClusterId,
     founders: &[wire::Store],
 ) -> Result<Vec<wire::Store>, MetaError> {
-    let stores: Vec<_> = durable.iter().filter(|(key, _)| keys::is_store(key)).collect();
+    let records = durable.iter().filter(|(key, _)| keys::is_store(key));
+    let mut stores = records.map(|(key, value)| meta::decode(key, value)).collect::<Result<Vec<wire::Store>, _>>()?;
     if stores.is_empty() {
         write_all(meta, cluster, founders).await?;
         return Ok(founders.to_vec());
     }
 
-    let decode = |(key, value): (&Bytes, &Bytes)| {
-        let corrupt = |e: prost::DecodeError| MetaError::Corrupt { key: key.clone(), reason: e.to_string() };
-        wire::Store::decode(value.clone()).map_err(corrupt)
-    };
-    let mut stores = stores.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?;
     for store in &mut stores {
         store.labels = proto::placement::separate_labels(&store.labels);
     }
 
-    if super::load_u64(durable, keys::cluster_id())?.is_some_and(|id| id != cluster.0) {
+    if meta::load_u64(durable, &keys::cluster_id())?.is_some_and(|id| id != cluster.0) {
         for store in &mut stores {
             store.address.clear();
             store.sql_address.clear();
@@ -63,7 +55,7 @@ async fn write_all(meta: &dyn MetaStore, cluster: ClusterId, stores: &[wire::Sto
 
 pub(super) fn record_write(store: &wire::Store) -> MetaWrite {
     // Only states set by an administrator (draining, removed) or by a replacement (down) are persisted.
-    (keys::store(StoreId(store.id)), Some(store.encode_to_vec().into()))
+    meta::put(keys::store(StoreId(store.id)), store)
 }
 
 impl Service {

@@ -1,22 +1,13 @@
 //! Drives the timekeeper: feeds it the stores' clocks, persists the clock history, and tells the time.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use prost::Message;
 use proto::{StoreId, clock_history::ClockHistory, wire};
 
 use super::{RequestError, Service};
-use crate::{ClockReading, MetaError, keys, tso::timekeeper::Adjustment};
+use crate::{ClockReading, MetaError, Records, keys, meta, tso::timekeeper::Adjustment};
 
 /// Reads the clock history from PD's durable records.
-pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>) -> Result<ClockHistory, MetaError> {
-    let key = keys::clock_history();
-    let record = durable.get(&key).cloned().unwrap_or_default();
-    match wire::ClockHistory::decode(record) {
-        Ok(history) => Ok(history.into()),
-        Err(error) => Err(MetaError::Corrupt { key, reason: error.to_string() }),
-    }
+pub(super) fn load(durable: &Records) -> Result<ClockHistory, MetaError> {
+    Ok(meta::load::<wire::ClockHistory>(durable, &keys::clock_history())?.unwrap_or_default().into())
 }
 
 impl Service {
@@ -52,7 +43,7 @@ impl Service {
     /// The caller must hold `write_lock`.
     async fn apply_adjustment(&self, adjustment: Adjustment) -> Result<(), MetaError> {
         if let Some(history) = &adjustment.history {
-            self.write(vec![(keys::clock_history(), Some(history.to_wire().encode_to_vec().into()))]).await?;
+            self.write(vec![meta::put(keys::clock_history(), &history.to_wire())]).await?;
         }
         self.oracle.lock().timekeeper.apply(adjustment);
         Ok(())

@@ -1,19 +1,13 @@
 //! Finalizes rolling upgrades: persists a new cluster version when the checks in the `upgrade` module allow it.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use prost::Message;
 use proto::wire::ClusterVersion;
 
 use super::{RequestError, Service};
-use crate::{ClockReading, MetaError, keys, upgrade};
+use crate::{ClockReading, MetaError, Records, keys, meta, upgrade};
 
 /// Returns the persisted cluster version, or `founded` (the version at cluster creation) if no upgrade has changed it.
-pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>, founded: u32) -> Result<ClusterVersion, MetaError> {
-    let key = keys::cluster_version();
-    let Some(value) = durable.get(&key) else { return Ok(ClusterVersion::at(founded)) };
-    ClusterVersion::decode(value.clone()).map_err(|error| MetaError::Corrupt { key, reason: error.to_string() })
+pub(super) fn load(durable: &Records, founded: u32) -> Result<ClusterVersion, MetaError> {
+    Ok(meta::load(durable, &keys::cluster_version())?.unwrap_or_else(|| ClusterVersion::at(founded)))
 }
 
 impl Service {
@@ -53,7 +47,7 @@ impl Service {
 
     /// Persists a new cluster version. The caller must hold the `writer` lock.
     async fn set_version(&self, version: ClusterVersion) -> Result<(), MetaError> {
-        self.write(vec![(keys::cluster_version(), Some(version.encode_to_vec().into()))]).await?;
+        self.write(vec![meta::put(keys::cluster_version(), &version)]).await?;
         tracing::info!(active = version.active, target = version.target, "the cluster version has changed");
         self.state.lock().version = version;
         Ok(())
