@@ -102,6 +102,8 @@ enum RequestError {
     Busy(String),
 }
 
+type Answer<T> = Result<T, RequestError>;
+
 impl From<MetaError> for RequestError {
     fn from(e: MetaError) -> Self {
         RequestError::Meta(e)
@@ -324,7 +326,7 @@ impl Service {
         confirmed.unwrap_or_else(|failure| CallOutcome::Done(self.error_response(failure)))
     }
 
-    async fn handle_immediate(&self, now: ClockReading, body: &Body) -> Result<pd_response::Body, RequestError> {
+    async fn handle_immediate(&self, now: ClockReading, body: &Body) -> Answer<pd_response::Body> {
         use proto::wire::pd_response::Body as Out;
         Ok(match body {
             Body::Timestamp(r) => Out::Timestamp(self.issue_timestamps(now, r.count).await?),
@@ -374,7 +376,7 @@ impl Service {
         })
     }
 
-    async fn alloc_ids(&self, count: u32) -> Result<AllocIdsResponse, RequestError> {
+    async fn alloc_ids(&self, count: u32) -> Answer<AllocIdsResponse> {
         if !(1..=ids::MAX_COUNT).contains(&count) {
             return Err(RequestError::Refused(format!(
                 "{count} ids were asked for, 1 to {} are given",
@@ -390,7 +392,7 @@ impl Service {
 
     /// Allocates `count` ids and returns the first, once the sequence's new counter is persisted. The caller must hold
     /// `write_lock`.
-    async fn take_ids(&self, from: Sequence, count: u32) -> Result<u64, RequestError> {
+    async fn take_ids(&self, from: Sequence, count: u32) -> Answer<u64> {
         let allocated = self.state.lock().ids.take(from, count);
         let (first, next) = allocated.ok_or_else(|| RequestError::Refused("the ids are used up".into()))?;
         self.write(vec![(keys::next_id(from), Some(keys::encode_u64(next)))]).await?;

@@ -11,7 +11,7 @@ use proto::{
     },
 };
 
-use super::{RequestError, Service, State};
+use super::{Answer, RequestError, Service, State};
 use crate::{
     ClockReading,
     admin::{
@@ -24,11 +24,7 @@ use crate::{
 };
 
 impl Service {
-    pub(super) async fn plan_admin_request(
-        &self,
-        now: ClockReading,
-        request: &PlanRequest,
-    ) -> Result<PlanResponse, RequestError> {
+    pub(super) async fn plan_admin_request(&self, now: ClockReading, request: &PlanRequest) -> Answer<PlanResponse> {
         let plans = {
             let state = self.state.lock();
             if let Some(reason) = not_ready_reason(&state.cluster, now, request) {
@@ -49,11 +45,7 @@ impl Service {
         Ok(PlanResponse { operator_ids })
     }
 
-    pub(super) fn find_region(
-        &self,
-        now: ClockReading,
-        request: &FindRegionRequest,
-    ) -> Result<FindRegionResponse, RequestError> {
+    pub(super) fn find_region(&self, now: ClockReading, request: &FindRegionRequest) -> Answer<FindRegionResponse> {
         let state = self.state.lock();
         let view = match request.region_id {
             0 => state.cluster.region_of(&request.key),
@@ -84,7 +76,7 @@ impl Service {
         &self,
         now: ClockReading,
         request: &StoreChangeRequest,
-    ) -> Result<StoreChangeResponse, RequestError> {
+    ) -> Answer<StoreChangeResponse> {
         let id = StoreId(request.store_id);
         let _writer = self.write_lock.lock().await;
         let updated_record = {

@@ -16,7 +16,7 @@ use proto::{
     },
 };
 
-use super::{CallOutcome, RequestError, Service, State};
+use super::{Answer, CallOutcome, RequestError, Service, State};
 use crate::{
     ClockReading,
     catalog_lease::{LeaseGrant, MAX_GATEWAYS},
@@ -51,11 +51,7 @@ impl State {
 }
 
 impl Service {
-    pub(super) async fn catalog_lease(
-        &self,
-        now: ClockReading,
-        request: &CatalogLeaseRequest,
-    ) -> Result<CallOutcome, RequestError> {
+    pub(super) async fn catalog_lease(&self, now: ClockReading, request: &CatalogLeaseRequest) -> Answer<CallOutcome> {
         if request.gateway_id == 0 {
             return Err(RequestError::Refused("gateway id 0 stands for the leases of an older PD".into()));
         }
@@ -100,7 +96,7 @@ impl Service {
 
     /// Lists the SQL gateways that may still hold a catalog lease. A gateway is left out only once its lease has
     /// expired by both measures: PD's timestamps, and elapsed monotonic time.
-    pub(super) async fn live_gateways(&self, now: ClockReading) -> Result<LiveGatewaysResponse, RequestError> {
+    pub(super) async fn live_gateways(&self, now: ClockReading) -> Answer<LiveGatewaysResponse> {
         let at = self.allocate(now, 1).await?;
         let mut state = self.state.lock();
         let mut gateway_ids = state.catalog.waiting_for(u64::MAX, at);
@@ -115,7 +111,7 @@ impl Service {
         &self,
         now: ClockReading,
         request: &CatalogPublishRequest,
-    ) -> Result<CallOutcome, RequestError> {
+    ) -> Answer<CallOutcome> {
         let version = request.version;
         if version == 0 {
             return Err(RequestError::Refused("catalog version 0 can't be published".into()));
@@ -150,7 +146,7 @@ impl Service {
         Ok(CallOutcome::Wait { otherwise: response, recheck_ms })
     }
 
-    async fn persist_catalog_version(&self, version: u64) -> Result<(), RequestError> {
+    async fn persist_catalog_version(&self, version: u64) -> Answer<()> {
         let _writer = self.write_lock.lock().await;
         if self.state.lock().durable_catalog >= version {
             return Ok(());

@@ -6,16 +6,12 @@ use proto::{
     wire::{DatabaseLeaderResponse, ReportLoadsRequest, ReportLoadsResponse, StoreState},
 };
 
-use super::{RequestError, Service};
+use super::{Answer, RequestError, Service};
 use crate::{ClockReading, cluster::StoreSummary};
 
 impl Service {
     /// Keeps a gateway's report for the next planning rounds. Refuses one that is too long, or from an unknown store.
-    pub(super) fn report_loads(
-        &self,
-        now: ClockReading,
-        request: &ReportLoadsRequest,
-    ) -> Result<ReportLoadsResponse, RequestError> {
+    pub(super) fn report_loads(&self, now: ClockReading, request: &ReportLoadsRequest) -> Answer<ReportLoadsResponse> {
         if request.tables.len() > REPORTED_TABLES_MAX {
             return Err(RequestError::Refused(format!("a report of loads has at most {REPORTED_TABLES_MAX} tables")));
         }

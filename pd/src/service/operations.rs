@@ -11,7 +11,7 @@ use proto::{
     },
 };
 
-use super::{RequestError, Service, State};
+use super::{Answer, RequestError, Service, State};
 use crate::{
     ClockReading, MetaError, MetaWrite, Records,
     admin::{
@@ -143,7 +143,7 @@ impl Service {
         &self,
         now: ClockReading,
         request: &OperationsRequest,
-    ) -> Result<OperationsResponse, RequestError> {
+    ) -> Answer<OperationsResponse> {
         let _driver = self.operations_lock.lock().await;
         let outcome = match &request.action {
             Some(Action::Start(operation)) => self.start_operation(now, operation).await.map(|one| vec![one]),
@@ -181,7 +181,7 @@ impl Service {
         self.change_holds(expired).await
     }
 
-    fn physical_ms(&self, now: ClockReading) -> Result<u64, RequestError> {
+    fn physical_ms(&self, now: ClockReading) -> Answer<u64> {
         let physical_ms = self.oracle.lock().timekeeper.physical_ms(now);
         physical_ms.ok_or_else(|| RequestError::Busy("PD is new, and does not know the time yet".to_owned()))
     }

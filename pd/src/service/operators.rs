@@ -8,7 +8,7 @@ use proto::{
     },
 };
 
-use super::{RequestError, Service, State};
+use super::{Answer, RequestError, Service, State};
 use crate::{
     ClockReading, MetaError, Records,
     admin::CANCELLED_BY_HAND,
@@ -87,7 +87,7 @@ impl Service {
 
     /// Starts an operator for `plan`, after allocating and persisting the ids for its new peers and regions. Fails if
     /// the plan is refused.
-    pub(super) async fn start_operator(&self, now: ClockReading, mut plan: Plan) -> Result<OperatorId, RequestError> {
+    pub(super) async fn start_operator(&self, now: ClockReading, mut plan: Plan) -> Answer<OperatorId> {
         let refused = |e: crate::operator::PlanRejection| RequestError::Refused(e.to_string());
         let peers = {
             let state = self.state.lock();
@@ -151,7 +151,7 @@ impl Service {
         &self,
         now: ClockReading,
         request: &CancelOperatorRequest,
-    ) -> Result<CancelOperatorResponse, RequestError> {
+    ) -> Answer<CancelOperatorResponse> {
         let id = OperatorId(request.id);
         let mut state = self.state.lock();
         // Cancelling is idempotent: an operator that has already ended is just reported.
@@ -161,7 +161,7 @@ impl Service {
         Ok(CancelOperatorResponse { operator: Some(operator) })
     }
 
-    pub(super) async fn schedulers(&self, request: &SchedulersRequest) -> Result<SchedulersResponse, RequestError> {
+    pub(super) async fn schedulers(&self, request: &SchedulersRequest) -> Answer<SchedulersResponse> {
         if !request.name.is_empty() {
             self.switch_scheduler(request).await?;
         }
@@ -175,7 +175,7 @@ impl Service {
         Ok(SchedulersResponse { schedulers: SCHEDULERS.iter().map(status).collect() })
     }
 
-    async fn switch_scheduler(&self, request: &SchedulersRequest) -> Result<(), RequestError> {
+    async fn switch_scheduler(&self, request: &SchedulersRequest) -> Answer<()> {
         if !SCHEDULERS.iter().any(|s| s.name == request.name) {
             let names: Vec<_> = SCHEDULERS.iter().map(|s| s.name).collect();
             return Err(RequestError::Refused(format!(

@@ -6,7 +6,7 @@ use proto::{
     wire::{self, SetPlacementRulesResponse},
 };
 
-use super::{RequestError, Service};
+use super::{Answer, RequestError, Service};
 use crate::{MetaError, Records, keys, meta, placement_rules::PlacementRules};
 
 /// Reads the placement rules from PD's durable records, with the snapshot at which a gateway has read them.
@@ -24,7 +24,7 @@ impl Service {
     pub(super) async fn set_placement_rules(
         &self,
         message: &wire::PlacementRules,
-    ) -> Result<SetPlacementRulesResponse, RequestError> {
+    ) -> Answer<SetPlacementRulesResponse> {
         if message.encoded_len() > RULES_BYTES_MAX {
             return Err(RequestError::Refused(format!("the placement rules are larger than {RULES_BYTES_MAX} bytes")));
         }

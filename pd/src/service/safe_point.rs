@@ -3,7 +3,7 @@
 
 use proto::{StoreId, wire};
 
-use super::{RequestError, Service};
+use super::{Answer, RequestError, Service};
 use crate::{
     ClockReading, GcRules, MetaError, Records, SafePoint, keys, meta,
     safe_point::{Report, SafePointGrant},
@@ -41,7 +41,7 @@ impl Service {
     pub(super) async fn service_safe_points(
         &self,
         request: &wire::ServiceSafePointsRequest,
-    ) -> Result<wire::ServiceSafePointsResponse, RequestError> {
+    ) -> Answer<wire::ServiceSafePointsResponse> {
         // The lock also keeps the GC safe point from advancing between the check of a claim and its write.
         let _writer = self.write_lock.lock().await;
         let (before, safe_point) = {

@@ -5,7 +5,7 @@ use proto::{
     wire::{self, RegisterStoreRequest, RegisterStoreResponse},
 };
 
-use super::{RequestError, Service};
+use super::{Answer, RequestError, Service};
 use crate::{
     ClockReading, MetaError, MetaStore, MetaWrite, Records, cluster::DISCONNECTED_AFTER_MS, encryption, ids::Sequence,
     keys, meta, succession,
@@ -64,7 +64,7 @@ impl Service {
         &self,
         now: ClockReading,
         request: &RegisterStoreRequest,
-    ) -> Result<RegisterStoreResponse, RequestError> {
+    ) -> Answer<RegisterStoreResponse> {
         let requested_store = request.store.clone().unwrap_or_default();
         if requested_store.uuid.len() != UUID_LEN || requested_store.address.is_empty() {
             return Err(RequestError::Refused(format!(
@@ -91,12 +91,7 @@ impl Service {
         })
     }
 
-    async fn add_store(
-        &self,
-        now: ClockReading,
-        requested_store: wire::Store,
-        predecessors: &[u64],
-    ) -> Result<u64, RequestError> {
+    async fn add_store(&self, now: ClockReading, requested_store: wire::Store, predecessors: &[u64]) -> Answer<u64> {
         let evicted = self.stores_to_evict(now, &requested_store, predecessors)?;
         if let Err(refusal) = self.check_encryption(&requested_store, &evicted) {
             // The former directory is gone all the same, and no other node may stop.
@@ -142,7 +137,7 @@ impl Service {
         now: ClockReading,
         newcomer: &wire::Store,
         predecessors: &[u64],
-    ) -> Result<Vec<wire::Store>, RequestError> {
+    ) -> Answer<Vec<wire::Store>> {
         let cluster = &mut self.state.lock().cluster;
         if cluster.members().count() >= MAX_STORES {
             return Err(RequestError::Refused(format!("the cluster has {MAX_STORES} stores already")));

@@ -2,7 +2,7 @@
 
 use proto::{StoreId, clock_history::ClockHistory, wire};
 
-use super::{RequestError, Service};
+use super::{Answer, Service};
 use crate::{ClockReading, MetaError, Records, keys, meta, tso::timekeeper::Adjustment};
 
 /// Reads the clock history from PD's durable records.
@@ -60,12 +60,12 @@ impl Service {
         wire::TimeSample { physical_ms, history: Some(oracle.timekeeper.history().to_wire()) }
     }
 
-    pub(super) async fn cluster_time(&self, now: ClockReading) -> Result<wire::ClusterTime, RequestError> {
+    pub(super) async fn cluster_time(&self, now: ClockReading) -> Answer<wire::ClusterTime> {
         let timestamp = self.allocate(now, 1).await?;
         Ok(wire::ClusterTime { timestamp: timestamp.0, history: Some(self.clock_history().into()) })
     }
 
-    pub(super) async fn confirm_time(&self, now: ClockReading) -> Result<wire::ConfirmTimeResponse, RequestError> {
+    pub(super) async fn confirm_time(&self, now: ClockReading) -> Answer<wire::ConfirmTimeResponse> {
         let timestamp = self.allocate(now, 1).await?;
 
         let _writer = self.write_lock.lock().await;

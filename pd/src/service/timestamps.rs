@@ -3,7 +3,7 @@
 
 use proto::{Timestamp, wire::TimestampResponse};
 
-use super::{RequestError, Service};
+use super::{Answer, RequestError, Service};
 use crate::{
     ClockReading, MetaError, Tso, keys,
     tso::{MAX_COUNT, TsoUnavailable, timekeeper::Timekeeper},
@@ -44,11 +44,7 @@ impl Service {
         self.meta.holds_lease().then_some(last)
     }
 
-    pub(super) async fn issue_timestamps(
-        &self,
-        now: ClockReading,
-        count: u32,
-    ) -> Result<TimestampResponse, RequestError> {
+    pub(super) async fn issue_timestamps(&self, now: ClockReading, count: u32) -> Answer<TimestampResponse> {
         if !(1..=MAX_COUNT).contains(&count) {
             return Err(RequestError::Refused(format!(
                 "{count} timestamps were asked for, 1 to {MAX_COUNT} are given"
@@ -60,7 +56,7 @@ impl Service {
 
     /// Allocates `count` timestamps and returns the last. If they exceed the persisted upper bound of timestamps, it
     /// raises that bound first. The caller must confirm PD's leadership before it uses them.
-    pub(super) async fn allocate(&self, now: ClockReading, count: u32) -> Result<Timestamp, RequestError> {
+    pub(super) async fn allocate(&self, now: ClockReading, count: u32) -> Answer<Timestamp> {
         loop {
             let shortage = match self.oracle.lock().allocate(now, count) {
                 Ok(last) => return Ok(last),

@@ -2,7 +2,7 @@
 
 use proto::wire::ClusterVersion;
 
-use super::{RequestError, Service};
+use super::{Answer, RequestError, Service};
 use crate::{ClockReading, MetaError, Records, keys, meta, upgrade};
 
 /// Returns the persisted cluster version, or `founded` (the version at cluster creation) if no upgrade has changed it.
@@ -13,7 +13,7 @@ pub(super) fn load(durable: &Records, founded: u32) -> Result<ClusterVersion, Me
 impl Service {
     /// Starts to finalize a rolling upgrade: raises the target cluster version to the highest that all stores support,
     /// and returns the result. Idempotent.
-    pub(super) async fn finalize_upgrade(&self, now: ClockReading) -> Result<ClusterVersion, RequestError> {
+    pub(super) async fn finalize_upgrade(&self, now: ClockReading) -> Answer<ClusterVersion> {
         let _writer = self.write_lock.lock().await;
         let (before, raised) = {
             let state = self.state.lock();
