@@ -21,7 +21,7 @@ use proto::{
     wire::{self, DiskRoom, RegionStatus, StoreState, StoreStatus},
 };
 
-pub use region_view::{CAUGHT_UP_ENTRIES, Load, Progress, RegionView};
+pub use region_view::{CAUGHT_UP_ENTRIES, Load, RegionView};
 
 use crate::{
     ClockReading,

@@ -2,27 +2,14 @@
 
 use bytes::Bytes;
 use proto::{
-    Epoch, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term,
-    wire::{self, RegionStatus},
+    Epoch, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term,
+    wire::{self, PeerProgress, RegionStatus},
 };
 
 use crate::ClockReading;
 
 /// A peer that lags by at most this many log entries (about a second of writes) counts as caught up.
 pub const CAUGHT_UP_ENTRIES: u64 = 256;
-
-/// A peer as the region's leader sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
-    /// The peer's id.
-    pub peer: PeerId,
-    /// The last log entry that the peer is known to have.
-    pub matched: LogIndex,
-    /// Whether the peer has responded to the leader recently.
-    pub active: bool,
-    /// Whether the peer needs a snapshot, because it cannot catch up from the log.
-    pub needs_snapshot: bool,
-}
 
 /// The load on a region's leader, per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -93,7 +80,7 @@ pub struct RegionView {
     /// If a bulk load is appending to the region: a key that it has just reached, with hardly any data above it.
     pub append_key: Option<Bytes>,
     /// The replication progress of all peers except the leader, as the leader reported it.
-    pub progress: Vec<Progress>,
+    pub progress: Vec<PeerProgress>,
     /// The leader's recent load.
     pub load: Load,
     /// The previous leader's load, and when the leader changed (monotonic clock, ms).
@@ -154,13 +141,14 @@ impl RegionView {
     /// long as the same peers are caught up.
     pub fn looks_like(&self, other: &RegionView) -> bool {
         let follows = |v: &RegionView| v.region.peers.iter().map(|p| v.is_caught_up(p)).collect::<Vec<_>>();
+        let activity = |p: &PeerProgress| (p.peer_id, p.active);
         let rest = |v: &RegionView| (v.approximate_bytes, v.approximate_keys, v.term, v.leader, v.load.score());
         self.region == other.region
             && rest(self) == rest(other)
             && self.affinity == other.affinity
             && self.append_key == other.append_key
             && follows(self) == follows(other)
-            && self.progress.iter().map(|p| (p.peer, p.active)).eq(other.progress.iter().map(|p| (p.peer, p.active)))
+            && self.progress.iter().map(activity).eq(other.progress.iter().map(activity))
     }
 
     /// The region's id.
@@ -204,14 +192,14 @@ impl RegionView {
         self.region.peers.iter().filter(|p| p.role == PeerRole::Learner)
     }
     /// Returns a peer's progress as the leader reported it; `None` for the leader itself.
-    pub fn progress_of(&self, peer: PeerId) -> Option<&Progress> {
-        self.progress.iter().find(|p| p.peer == peer)
+    pub fn progress_of(&self, peer: PeerId) -> Option<&PeerProgress> {
+        self.progress.iter().find(|p| p.peer_id == peer.0)
     }
     /// Whether the peer has (nearly) all committed log entries, so that it may be promoted or made leader.
     pub fn is_caught_up(&self, peer: &Peer) -> bool {
         self.leader.is_some_and(|l| l.id == peer.id)
             || self.progress_of(peer.id).is_some_and(|p| {
-                p.active && !p.needs_snapshot && p.matched.0.saturating_add(CAUGHT_UP_ENTRIES) >= self.committed_index
+                p.active && !p.needs_snapshot && p.matched.saturating_add(CAUGHT_UP_ENTRIES) >= self.committed_index
             })
     }
     /// Returns whether the region has a leader, is in no joint state, and all its voters have caught up.
@@ -224,12 +212,6 @@ impl TryFrom<RegionStatus> for RegionView {
     type Error = proto::Malformed;
     fn try_from(s: RegionStatus) -> Result<Self, proto::Malformed> {
         let load = s.load.unwrap_or_default();
-        let progress = |p: wire::PeerProgress| Progress {
-            peer: PeerId(p.peer_id),
-            matched: LogIndex(p.matched),
-            active: p.active,
-            needs_snapshot: p.needs_snapshot,
-        };
         Ok(RegionView {
             region: Region::try_from(s.region.ok_or(proto::Malformed("a report without its region"))?)?,
             leader: s.leader.map(Peer::try_from).transpose()?,
@@ -239,7 +221,7 @@ impl TryFrom<RegionStatus> for RegionView {
             approximate_bytes: s.approximate_bytes,
             approximate_keys: s.approximate_keys,
             append_key: Some(s.append_key).filter(|key| !key.is_empty()),
-            progress: s.progress.into_iter().map(progress).collect(),
+            progress: s.progress,
             load: Load {
                 reads: load.reads_per_s,
                 writes: load.writes_per_s,
@@ -267,12 +249,6 @@ impl From<&Load> for wire::RegionLoad {
 
 impl From<&RegionView> for RegionStatus {
     fn from(v: &RegionView) -> Self {
-        let progress = |p: &Progress| wire::PeerProgress {
-            peer_id: p.peer.0,
-            matched: p.matched.0,
-            active: p.active,
-            needs_snapshot: p.needs_snapshot,
-        };
         RegionStatus {
             region: Some((&v.region).into()),
             leader: v.leader.map(Into::into),
@@ -280,7 +256,7 @@ impl From<&RegionView> for RegionStatus {
             applied_index: v.applied_index,
             committed_index: v.committed_index,
             approximate_bytes: v.approximate_bytes,
-            progress: v.progress.iter().map(progress).collect(),
+            progress: v.progress.clone(),
             load: (v.load != Load::default()).then(|| (&v.load).into()),
             approximate_keys: v.approximate_keys,
             affinity: v.affinity,

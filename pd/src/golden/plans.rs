@@ -42,7 +42,7 @@ use std::{
 use bytes::Bytes;
 use goldenscript::{Command, Context, Runner};
 use proto::{
-    Epoch, KeyRange, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term,
+    Epoch, KeyRange, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term,
     keyspace::{SQL_KEYSPACE, keyspace_range, table_prefix},
     placement::RULES_FORMAT,
     wire::{self, OperatorState, StoreState, StoreStatus},
@@ -51,7 +51,7 @@ use proto::{
 use super::{Output, number};
 use crate::{
     ClockReading, Cluster, Operators, PlacementGroups, Rules, SchedulingView,
-    cluster::{Load, Progress, RegionView},
+    cluster::{Load, RegionView},
     operator::{ChildIds, Kind, OperatorId, Plan, SplitBy, Step},
     placement, planner, violations,
 };
@@ -331,9 +331,9 @@ impl PlanScript {
 
         let lags = numbers(args.take_key("lags"))?;
         let dead = numbers(args.take_key("dead"))?;
-        let progress = peers.iter().filter(|p| leader.is_none_or(|l| l.id != p.id)).map(|p| Progress {
-            peer: p.id,
-            matched: LogIndex(if lags.contains(&p.store.0) { COMMITTED / 10 } else { COMMITTED }),
+        let progress = peers.iter().filter(|p| leader.is_none_or(|l| l.id != p.id)).map(|p| wire::PeerProgress {
+            peer_id: p.id.0,
+            matched: if lags.contains(&p.store.0) { COMMITTED / 10 } else { COMMITTED },
             active: !dead.contains(&p.store.0),
             needs_snapshot: false,
         });
@@ -447,8 +447,8 @@ impl PlanScript {
     }
 }
 
-fn caught_up(peer: PeerId) -> Progress {
-    Progress { peer, matched: LogIndex(COMMITTED), active: true, needs_snapshot: false }
+fn caught_up(peer: PeerId) -> wire::PeerProgress {
+    wire::PeerProgress { peer_id: peer.0, matched: COMMITTED, active: true, needs_snapshot: false }
 }
 
 /// Ends `view` at `border`, and returns the new region that has the rest.
