@@ -53,7 +53,7 @@ impl Situation<'_> {
         for plan in &plans {
             if let Err(rejection) = self.operators.objection(self.now, plan, self.cluster) {
                 let is_taken = |id| self.operators.of_region(id).is_some_and(|other| other.plan.kind >= plan.kind);
-                return Err(if plan.regions().any(is_taken) { busy(rejection.0) } else { refused(rejection.0) });
+                return Err(if plan.regions().any(is_taken) { busy(rejection) } else { refused(rejection) });
             }
         }
         Ok(plans)

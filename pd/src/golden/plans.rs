@@ -153,7 +153,7 @@ impl PlanScript {
         plan.give_ids(self.next_id, peers);
         self.next_id += u64::from(plan.wants_ids(peers));
         self.cluster.size_borders.note_plan(&plan);
-        self.operators.admit(self.now, plan, &self.cluster).map_err(|e| e.to_string())
+        self.operators.admit(self.now, plan, &self.cluster)
     }
 
     fn round(&mut self) -> Output {

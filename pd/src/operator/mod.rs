@@ -24,7 +24,7 @@ pub mod safety;
 use bytes::Bytes;
 use proto::{Epoch, PeerId, RegionId, StoreId};
 
-pub use registry::{Operators, PlanRejection};
+pub use registry::Operators;
 
 /// An operator's id, unique over the cluster's lifetime: PD's term combined with a counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

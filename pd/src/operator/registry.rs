@@ -27,11 +27,6 @@ pub const REFUSALS_MAX: u32 = 3;
 /// The number of low bits of an operator id that hold a counter. The higher bits hold PD's term.
 const COUNT_BITS: u32 = 24;
 
-/// The reason why a plan was not admitted.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct PlanRejection(pub String);
-
 /// All running operators, and a history of finished ones.
 #[derive(Clone, Debug, Default)]
 pub struct Operators {
@@ -55,26 +50,20 @@ impl Operators {
     }
 
     /// Checks whether the plan would be admitted now. Returns the operators that it would replace, or the refusal.
-    pub fn objection(
-        &self,
-        now: ClockReading,
-        plan: &Plan,
-        cluster: &Cluster,
-    ) -> Result<Vec<OperatorId>, PlanRejection> {
-        let refuse = |reason: String| Err(PlanRejection(reason));
-        let Some(view) = cluster.region(plan.region) else { return refuse(format!("no region {}", plan.region.0)) };
+    pub fn objection(&self, now: ClockReading, plan: &Plan, cluster: &Cluster) -> Result<Vec<OperatorId>, String> {
+        let Some(view) = cluster.region(plan.region) else { return Err(format!("no region {}", plan.region.0)) };
         if view.leader.is_none() || view.term == Term(0) {
-            return refuse(format!("region {} has no leader right now", plan.region.0));
+            return Err(format!("region {} has no leader right now", plan.region.0));
         }
         if view.epoch() != plan.epoch {
-            return refuse(format!("region {} is at epoch {} now, not {}", plan.region.0, view.epoch(), plan.epoch));
+            return Err(format!("region {} is at epoch {} now, not {}", plan.region.0, view.epoch(), plan.epoch));
         }
 
         let mut replaced = Vec::new();
         for region in [Some(plan.region), plan.neighbour()].into_iter().flatten() {
-            match self.by_region.get(&region).and_then(|id| self.running.get(id)) {
+            match self.of_region(region) {
                 Some(op) if op.plan.kind >= plan.kind => {
-                    return refuse(format!(
+                    return Err(format!(
                         "operator {} ({}) runs on region {}: cancel it or wait",
                         op.id.0, op.plan.rule, region.0
                     ));
@@ -85,11 +74,11 @@ impl Operators {
         }
 
         if plan.kind != Kind::Admin && self.is_cooling(now, plan) {
-            return refuse(format!("{} did not succeed on region {} just now", plan.rule, plan.region.0));
+            return Err(format!("{} did not succeed on region {} just now", plan.rule, plan.region.0));
         }
         let live = |store| cluster.is_live(now, store);
         match plan.steps.first().and_then(|step| self.unsafe_reason(step, view, &live)) {
-            Some(reason) => refuse(reason),
+            Some(reason) => Err(reason),
             None => Ok(replaced),
         }
     }
@@ -109,7 +98,7 @@ impl Operators {
 
     /// Starts an operator for `plan`, whose new peer and region ids must already be assigned. It replaces any operators
     /// of lower priority on the same regions.
-    pub fn admit(&mut self, now: ClockReading, mut plan: Plan, cluster: &Cluster) -> Result<OperatorId, PlanRejection> {
+    pub fn admit(&mut self, now: ClockReading, mut plan: Plan, cluster: &Cluster) -> Result<OperatorId, String> {
         let replaced = self.objection(now, &plan, cluster)?;
         let under_way = replaced.iter().filter_map(|old| self.running.get(old));
         let ignored_stores = adapt_to_replaced(&mut plan, under_way.filter(|old| old.last_sent.is_some()));

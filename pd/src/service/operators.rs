@@ -88,10 +88,9 @@ impl Service {
     /// Starts an operator for `plan`, after allocating and persisting the ids for its new peers and regions. Fails if
     /// the plan is refused.
     pub(super) async fn start_operator(&self, now: ClockReading, mut plan: Plan) -> Answer<OperatorId> {
-        let refused = |e: crate::operator::PlanRejection| RequestError::Refused(e.to_string());
         let peers = {
             let state = self.state.lock();
-            state.operators.objection(now, &plan, &state.cluster).map_err(refused)?;
+            state.operators.objection(now, &plan, &state.cluster).map_err(RequestError::Refused)?;
             state.cluster.region(plan.region).map_or(0, |v| v.region.peers.len())
         };
 
@@ -111,7 +110,7 @@ impl Service {
 
             let State { cluster, operators, .. } = &mut *state;
             cluster.size_borders.note_plan(&plan);
-            operators.admit(now, plan.clone(), cluster).map_err(refused)?
+            operators.admit(now, plan.clone(), cluster).map_err(RequestError::Refused)?
         };
 
         tracing::info!(
