@@ -394,10 +394,7 @@ impl Cluster {
     }
 
     fn overlapping(&self, range: &KeyRange) -> Vec<RegionId> {
-        self.regions_from(&range.start)
-            .take_while(|v| range.end.is_empty() || v.region.range.start < range.end)
-            .map(|v| v.region.id)
-            .collect()
+        self.regions_from(&range.start).take_while(|v| starts_before_end(v, range)).map(RegionView::id).collect()
     }
 
     /// Iterates in key order, starting at the region that contains `key` or else at the first region after it.
@@ -440,10 +437,7 @@ impl Cluster {
     /// `MAX_SCAN`.
     pub fn regions(&self, range: &KeyRange, limit: usize) -> Vec<&RegionView> {
         let limit = if limit == 0 { MAX_SCAN } else { limit.min(MAX_SCAN) };
-        self.regions_from(&range.start)
-            .take_while(|v| range.end.is_empty() || v.region.range.start < range.end)
-            .take(limit)
-            .collect()
+        self.regions_from(&range.start).take_while(|v| starts_before_end(v, range)).take(limit).collect()
     }
     /// A region by its id.
     pub fn region(&self, id: RegionId) -> Option<&RegionView> {
@@ -663,6 +657,10 @@ impl Cluster {
         let report = || self.stores.get(&store).and_then(StoreView::status);
         region == proto::PD_REGION && report().is_some_and(|report| report.clock_skew_ms != 0)
     }
+}
+
+fn starts_before_end(view: &RegionView, range: &KeyRange) -> bool {
+    range.end.is_empty() || view.region.range.start < range.end
 }
 
 #[cfg(test)]

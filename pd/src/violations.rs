@@ -72,8 +72,7 @@ fn is_outdated(plan: &Plan, cluster: &Cluster) -> bool {
 /// Returns the number of voters for a placement policy that does not set one. That is PD's default, capped by the
 /// number of stores and rounded down to an odd number.
 fn default_replicas(cluster: &Cluster, rules: &Rules) -> usize {
-    let is_member = |id: &StoreId| cluster.store(*id).is_some_and(|store| store.state() != StoreState::Removed);
-    let members = cluster.store_ids().filter(is_member).take(rules.replicas).count();
+    let members = cluster.members().take(rules.replicas).count();
     (members.max(1) - 1) | 1
 }
 

@@ -211,9 +211,9 @@ impl RegionView {
 impl TryFrom<RegionStatus> for RegionView {
     type Error = proto::Malformed;
     fn try_from(s: RegionStatus) -> Result<Self, proto::Malformed> {
+        let region = Region::try_from(s.region.ok_or(proto::Malformed("a report without its region"))?)?;
         let load = s.load.unwrap_or_default();
         Ok(RegionView {
-            region: Region::try_from(s.region.ok_or(proto::Malformed("a report without its region"))?)?,
             leader: s.leader.map(Peer::try_from).transpose()?,
             term: Term(s.term),
             applied_index: s.applied_index,
@@ -228,10 +228,8 @@ impl TryFrom<RegionStatus> for RegionView {
                 read_bytes: load.read_bytes_per_s,
                 write_bytes: load.write_bytes_per_s,
             },
-            load_before: (Load::default(), 0),
             affinity: s.affinity,
-            affinity_unreported_ms: None,
-            gateway_since_ms: 0,
+            ..RegionView::founded(region)
         })
     }
 }

@@ -82,13 +82,7 @@ impl Service {
 
         self.meta.confirm().await?;
         let steps = if refusal.is_empty() { self.due_steps(now, store) } else { vec![] };
-        Ok(Some(HeartbeatResponse {
-            pd_term: self.settings.term.0,
-            refusal,
-            leader: Some(self.settings.me.into()),
-            steps,
-            ..HeartbeatResponse::default()
-        }))
+        Ok(Some(HeartbeatResponse { refusal, steps, ..self.nothing_to_do() }))
     }
 
     /// Returns the response to a long poll that timed out.
