@@ -3,7 +3,7 @@
 //! Steps run concurrently, at most one for each region. PD sees a success in the region's status, and a failure in the
 //! next heartbeat. PD repeats a step until the region shows its result, so a step that is already running is ignored.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use kv::{Clock, Spawn};
@@ -21,7 +21,7 @@ use raftstore::{
 };
 use tokio::sync::watch;
 
-use crate::{load::LoadMeter, region_size::SizeHistogramBuilder, split_borders, split_keys, warm_up::WarmUp};
+use crate::{Drivers, load::LoadMeter, region_size::SizeHistogramBuilder, split_borders, split_keys, warm_up::WarmUp};
 
 /// The name of the standing task that receives the steps.
 pub(crate) const TASK_NAME: &str = "scheduling steps";
@@ -67,9 +67,8 @@ pub struct StepRunner {
     load: Arc<LoadMeter>,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
-    /// The scheduling step from PD that is running on each region, as (operator id, step index). An operator is one
-    /// multi-step change to a region, such as a replica move.
-    running: Mutex<BTreeMap<RegionId, (u64, u32)>>,
+    /// The regions on which a scheduling step from PD is running.
+    running: Mutex<BTreeSet<RegionId>>,
     failures: Mutex<Vec<StepFailure>>,
     /// Counts the scheduling steps from PD that this store has finished. Each increment triggers a heartbeat to PD.
     finished_steps: watch::Sender<u64>,
@@ -81,11 +80,10 @@ impl StepRunner {
         store: StoreHandle,
         service: kv::Service,
         client: kv::Client,
-        engine: Arc<dyn Engine>,
         load: Arc<LoadMeter>,
-        clock: Arc<dyn Clock>,
-        spawn: Arc<dyn Spawn>,
+        drivers: &Drivers,
     ) -> Arc<StepRunner> {
+        let Drivers { engine, clock, spawn, .. } = drivers.clone();
         let warm_up = WarmUp::new(service.clone(), client.clone(), clock.clone(), spawn.clone());
         Arc::new(StepRunner {
             store,
@@ -117,13 +115,11 @@ impl StepRunner {
     pub fn begin(self: &Arc<Self>, steps: Vec<RegionStep>) {
         for step in steps {
             let region = RegionId(step.region_id);
-            let name = (step.operator_id, step.index);
             {
                 let mut running = self.running.lock();
-                if running.len() >= STEPS_MAX || running.contains_key(&region) {
+                if running.len() >= STEPS_MAX || !running.insert(region) {
                     continue;
                 }
-                running.insert(region, name);
             }
 
             let this = self.clone();

@@ -251,16 +251,9 @@ impl Node {
 
     fn new_heartbeat(&self) -> Arc<Heartbeat> {
         let running = self.running();
-        let Drivers { engine, clock, spawn, .. } = self.drivers.clone();
-        let steps = StepRunner::new(
-            running.store.clone(),
-            running.kv_rpc.service.clone(),
-            running.client.clone(),
-            engine,
-            running.load.clone(),
-            clock.clone(),
-            spawn,
-        );
+        let service = running.kv_rpc.service.clone();
+        let client = running.client.clone();
+        let steps = StepRunner::new(running.store.clone(), service, client, running.load.clone(), &self.drivers);
 
         Arc::new(Heartbeat {
             membership: self.membership.clone(),
@@ -269,7 +262,6 @@ impl Node {
             store: running.store.clone(),
             pd: running.pd.clone(),
             book: self.book.clone(),
-            clock,
             drivers: self.drivers.clone(),
             load: running.load.clone(),
             sizes: running.sizes.clone(),
@@ -290,7 +282,6 @@ impl Node {
         let rounds = PeriodicVerifier {
             verifier: running.verifier.clone(),
             role: running.role.clone(),
-            clock: self.drivers.clock.clone(),
             counts: running.verify_counts.clone(),
         };
         spawn.spawn_restartable("replica checks", move || rounds.clone().run());

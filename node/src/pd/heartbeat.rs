@@ -17,7 +17,7 @@ use std::{
 };
 
 use futures::future::{Either, select};
-use kv::{Clock, Pd};
+use kv::Pd;
 use proto::{
     ClusterId, Epoch, LogIndex, PD_REGION, PeerId, RegionId, Term,
     settings::Setting,
@@ -257,10 +257,8 @@ pub struct Heartbeat {
     pub pd: PdClient,
     /// The address book, which is updated from PD's list of stores.
     pub book: Arc<AddressBook>,
-    /// The node's clock.
-    pub clock: Arc<dyn Clock>,
-    /// The node's interfaces to its environment. Heartbeats read the disk space, CPU time, region sizes and cluster
-    /// version through them.
+    /// The node's interfaces to its environment. Heartbeats read the time, disk space, CPU time, region sizes and
+    /// cluster version through them.
     pub drivers: Drivers,
     /// Measures the request load of the regions that this store leads.
     pub load: Arc<LoadMeter>,
@@ -296,7 +294,7 @@ impl Heartbeat {
         loop {
             summary = ReplicaSummary::refresh(&self.store, summary);
             self.pd.time().check_wall_clock();
-            let now = self.clock.now();
+            let now = self.drivers.clock.now();
             if std::mem::replace(&mut health, self.health_state()) != health {
                 reporter.last_report_at = None;
             }
@@ -317,7 +315,7 @@ impl Heartbeat {
 
                 let request = self.request(now, &due, &summary.replicas, cpu.percent(now, (self.drivers.cpu)()));
                 // The safe point's lease counts from before the request, so that it ends here no later than at PD.
-                let requested_at = self.clock.now();
+                let requested_at = self.drivers.clock.now();
                 let answer = self.pd.heartbeat(request).await;
                 let refusal_text = match &answer {
                     Ok(answer) => answer.refusal.clone(),
@@ -325,7 +323,7 @@ impl Heartbeat {
                 };
                 self.log_error_change(&mut last_error, refusal_text);
                 let Ok(mut answer) = answer else {
-                    self.clock.sleep(backoff.next_pause()).await;
+                    self.drivers.clock.sleep(backoff.next_pause()).await;
                     continue;
                 };
 
@@ -364,7 +362,7 @@ impl Heartbeat {
             // split.
             let news = select(Box::pin(region_one.changed()), Box::pin(ended.changed()));
             let pause = if quick_rounds > 0 { SOON } else { POLL };
-            quick_rounds = match select(news, self.clock.sleep(pause)).await {
+            quick_rounds = match select(news, self.drivers.clock.sleep(pause)).await {
                 Either::Left((Either::Right(_), _)) => SOON_ROUNDS,
                 _ => quick_rounds.saturating_sub(1),
             };
@@ -385,8 +383,8 @@ impl Heartbeat {
             match self.pd.heartbeat(request).await {
                 Ok(answer) if answer.refusal.is_empty() => self.steps.begin(answer.steps),
                 // Retry silently: the heartbeat loop in `run` already logs why PD is unreachable or refuses this store.
-                Ok(_) => self.clock.sleep(BEAT).await,
-                Err(_) => self.clock.sleep(RETRY).await,
+                Ok(_) => self.drivers.clock.sleep(BEAT).await,
+                Err(_) => self.drivers.clock.sleep(RETRY).await,
             }
         }
     }
@@ -458,7 +456,7 @@ impl Heartbeat {
             store: Some(status),
             regions: due.regions.iter().map(|r| region_status(r, &self.sizes, &self.load, now)).collect(),
             full: due.full,
-            wall_ms: self.clock.wall_ms(),
+            wall_ms: self.drivers.clock.wall_ms(),
             time_estimate: self.pd.time().estimate(),
             failures: self.steps.failures(),
             listen_ms: 0,

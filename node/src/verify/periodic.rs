@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use kv::{Clock, Pd, PdError};
+use kv::{Pd, PdError};
 use proto::{
     KeyRange, Region, RegionId,
     wire::{VerifyOutcome, VerifyRegionRequest, VerifyRegionResponse},
@@ -46,8 +46,6 @@ pub struct PeriodicVerifier {
     pub verifier: Arc<Verifier>,
     /// This node's PD role. The check runs only while this node is PD.
     pub role: Arc<PdRole>,
-    /// The node's clock.
-    pub clock: Arc<dyn Clock>,
     /// Counts the comparisons whose replicas were equal, differed, or did not all answer.
     pub counts: Arc<VerifyCounts>,
 }
@@ -66,10 +64,10 @@ impl PeriodicVerifier {
 
             // If PD does not answer, try the same key again next time.
             if let Some(region) = self.region_at(&next_key).await {
-                let began = self.clock.now();
+                let began = self.verifier.clock.now();
                 // Any other comparison may have spent its time waiting for a replica.
                 if self.verify_region(region.id).await == VerifyOutcome::Equal {
-                    pause = self.clock.now().since(began) * PAUSE_PER_COMPARISON;
+                    pause = self.verifier.clock.now().since(began) * PAUSE_PER_COMPARISON;
                 }
                 next_key = region.range.end;
             }
@@ -86,7 +84,7 @@ impl PeriodicVerifier {
                 continue;
             }
 
-            let turn = self.clock.sleep(Duration::from_millis(every_ms).max(pause));
+            let turn = self.verifier.clock.sleep(Duration::from_millis(every_ms).max(pause));
             if let Either::Left(_) = select(turn, Box::pin(settings.changed())).await {
                 return;
             }
