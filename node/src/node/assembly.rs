@@ -17,7 +17,7 @@ use crate::{
     eventual::EventualWriter,
     founding::record,
     frames::{FrameTransport, Sender},
-    gc::{OldVersions, coordinator::GcCoordinator as GcRounds},
+    gc::{OldVersions, coordinator},
     kv_rpc::KvRpc,
     links::MonitoredCluster,
     load::LoadMeter,
@@ -320,8 +320,10 @@ impl Node {
         spawn.spawn_restartable("eventual writes", move || eventual.clone().carry());
 
         let clock = self.drivers.clock.clone();
-        let rounds = GcRounds { role: running.role.clone(), client: running.client.clone(), clock };
-        spawn.spawn_restartable_bulk("GC safe point", move || rounds.clone().run());
+        let role = running.role.clone();
+        let client = running.client.clone();
+        let rounds = move || coordinator::run(role.clone(), client.clone(), clock.clone());
+        spawn.spawn_restartable_bulk("GC safe point", rounds);
 
         let old_versions = running.old_versions.clone();
         spawn.spawn_restartable_bulk("old versions", move || old_versions.clone().run());
