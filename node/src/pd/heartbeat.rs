@@ -181,21 +181,18 @@ impl HeartbeatReporter {
                 || (beat && self.resized_regions.contains(&r.view.region.id))
         };
 
+        let partial_report = |regions: Vec<&'a ReplicaStatus>, leaders: usize| {
+            let is_due = beat || !regions.is_empty();
+            is_due.then_some(DueReport { full: false, periodic: beat, change_count: changes, regions, leaders })
+        };
+
         let leads_pd = summary.pd_region().is_some();
         let only_pd_region_may_differ = self.reported_change_count == Some(changes)
             && self.resized_regions.is_empty()
             && !has_elapsed(self.last_full, FULL)
             && self.reported.contains_key(&PD_REGION) == leads_pd;
         if only_pd_region_may_differ {
-            let regions: Vec<_> = summary.pd_region().into_iter().filter(|r| changed(r)).collect();
-            let leaders = self.leaders;
-            return (beat || !regions.is_empty()).then_some(DueReport {
-                full: false,
-                periodic: beat,
-                change_count: changes,
-                regions,
-                leaders,
-            });
+            return partial_report(summary.pd_region().into_iter().filter(|r| changed(r)).collect(), self.leaders);
         }
 
         let serving: Vec<_> = summary.replicas.iter().filter(|r| r.view.serves).collect();
@@ -207,14 +204,7 @@ impl HeartbeatReporter {
             return Some(DueReport { full: true, periodic: true, change_count: changes, regions: serving, leaders });
         }
 
-        let regions: Vec<_> = serving.iter().filter(|r| changed(r)).copied().collect();
-        (beat || !regions.is_empty()).then_some(DueReport {
-            full: false,
-            periodic: beat,
-            change_count: changes,
-            regions,
-            leaders,
-        })
+        partial_report(serving.iter().filter(|r| changed(r)).copied().collect(), leaders)
     }
 
     /// Records that PD has accepted a heartbeat. Returns `true` if PD has failed over, and the new PD still needs the
