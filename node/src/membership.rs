@@ -84,14 +84,6 @@ pub struct Membership {
     awaits_rebuild: Mutex<Option<bool>>,
 }
 
-/// The next bootstrap action, which is decided under the state mutex and performed after releasing it.
-enum NextAction {
-    Wait(String),
-    Again,
-    Hand(Vec<String>, FoundingRecord, String),
-    Done(FoundingOutcome),
-}
-
 impl Membership {
     /// Creates the cluster membership state of the node at `address`. `proposal` holds the new cluster's id and
     /// settings, which are used only if this node is the one that bootstraps the cluster.
@@ -230,14 +222,16 @@ impl Membership {
         loop {
             let answers = self.probe_all(rpc, clock, Vec::new()).await;
             let reason = match self.decide(&answers)? {
-                NextAction::Again => {
+                Step::Sync(_) => {
                     backoff.reset();
                     continue;
                 }
-                NextAction::Done(founded) => return Ok(founded),
-                NextAction::Wait(reason) => reason,
-                NextAction::Hand(to, record, reason) => {
-                    self.send_record(rpc, clock, to, record).await;
+                Step::Start(store) => return Ok(FoundingOutcome::As(store)),
+                Step::Join(_) => return Ok(FoundingOutcome::Newcomer),
+                Step::Fail(reason) => return Err(FoundingError::Refused(reason)),
+                Step::Wait(reason) => reason,
+                Step::Hand(to, reason) => {
+                    self.send_record(rpc, clock, to).await;
                     reason
                 }
             };
@@ -252,23 +246,18 @@ impl Membership {
         }
     }
 
-    fn decide(&self, answers: &ProbeResults) -> Result<NextAction, FoundingError> {
+    /// Chooses the next step of founding, and persists what it demands.
+    fn decide(&self, answers: &ProbeResults) -> Result<Step, EngineError> {
         let mut state = self.state.lock();
-        Ok(match state.founding.round(answers) {
-            Step::Wait(reason) => NextAction::Wait(reason),
+        let step = state.founding.round(answers);
+        match &step {
             Step::Sync(record) => {
                 tracing::info!(address = self.address, cluster = %format!("{:x}", record.cluster_id), "holds the founding record");
-                state.persist_record(record)?;
-                NextAction::Again
+                state.persist_record(record.clone())?;
             }
-            Step::Hand(to, reason) => match state.identity.record.clone() {
-                Some(record) => NextAction::Hand(to, record, reason),
-                None => NextAction::Again,
-            },
             Step::Start(store) => {
-                state.start(store)?;
+                state.start(*store)?;
                 tracing::info!(address = self.address, %store, "the cluster is founded");
-                NextAction::Done(FoundingOutcome::As(store))
             }
             Step::Join(record) => {
                 tracing::info!(
@@ -278,12 +267,12 @@ impl Membership {
                     "the founding record does not name this data directory: it joins as a new store"
                 );
                 if state.identity.record.is_none() {
-                    state.persist_record(record)?;
+                    state.persist_record(record.clone())?;
                 }
-                NextAction::Done(FoundingOutcome::Newcomer)
             }
-            Step::Fail(reason) => return Err(FoundingError::Refused(reason)),
-        })
+            Step::Wait(_) | Step::Hand(..) | Step::Fail(_) => {}
+        }
+        Ok(step)
     }
 
     /// Probes the founders, and those addresses of `others` that are not this node's.
@@ -307,9 +296,10 @@ impl Membership {
         join_all(targets.into_iter().chain(others).map(probe)).await
     }
 
-    async fn send_record(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, to: Vec<String>, record: FoundingRecord) {
+    async fn send_record(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, to: Vec<String>) {
+        let record = self.record();
         let send = |address: String| {
-            let request = AcceptRequest { record: Some(record.clone()) };
+            let request = AcceptRequest { record: record.clone() };
             async move {
                 match with_timeout(clock, rpc.accept(&address, request)).await {
                     Ok(answer) if answer.refusal.is_empty() => {}
