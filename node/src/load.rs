@@ -77,20 +77,16 @@ impl Meter {
 }
 
 /// The request counters of a store's regions.
+#[derive(Default)]
 pub struct LoadMeter {
     shards: [Mutex<BTreeMap<RegionId, Meter>>; SHARDS],
     /// The regions whose main user (the SQL gateway that sends most requests) has changed since the last report to PD.
     affinity_changes: Mutex<BTreeSet<RegionId>>,
 }
 
-impl Default for LoadMeter {
-    fn default() -> Self {
-        LoadMeter { shards: std::array::from_fn(|_| Mutex::default()), affinity_changes: Mutex::default() }
-    }
-}
-
 /// The facts about a kv request that the load meter needs. They are extracted before the kv service consumes the
 /// request.
+#[derive(Default)]
 pub struct RequestSample {
     region: RegionId,
     write: bool,
@@ -107,15 +103,8 @@ pub struct RequestSample {
 impl RequestSample {
     /// Describes a short read that begins at `key`, by the gateway on the node of the store `gateway`.
     pub fn of_short_read(region: RegionId, key: &Bytes, gateway: StoreId) -> RequestSample {
-        RequestSample {
-            region,
-            write: false,
-            sample: Some(Sample { first: key.clone(), last: None }),
-            bytes: 0,
-            gateway: Some(gateway),
-            is_prewrite: false,
-            follower_reads: 0,
-        }
+        let sample = Some(Sample { first: key.clone(), last: None });
+        RequestSample { region, sample, gateway: Some(gateway), ..RequestSample::default() }
     }
 
     /// Extracts the facts to count from a request. Returns `None` for kinds of requests that are not counted.

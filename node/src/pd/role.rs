@@ -97,19 +97,8 @@ impl PdRole {
         time: Arc<ClusterClock>,
     ) -> Self {
         let leadership = store.watch(PD_REGION);
-        let (running, deadlocks, other_pd_seen) = Default::default();
-        PdRole {
-            origin,
-            store,
-            clock,
-            spawn,
-            time,
-            leadership,
-            running,
-            deadlock_detector: deadlocks,
-            load,
-            other_pd_seen,
-        }
+        let (running, deadlock_detector, other_pd_seen) = Default::default();
+        PdRole { origin, store, clock, spawn, time, leadership, running, deadlock_detector, load, other_pd_seen }
     }
 
     /// Whether this node is PD, as far as it knows.
@@ -225,16 +214,14 @@ impl PdRole {
     }
 
     async fn tick(&self) {
-        let service = self.running.read().clone();
-        if let Some(service) = service
+        if let Some(service) = self.service()
             && let Err(error) = service.tick(now(&*self.clock)).await
         {
             tracing::warn!(term = service.term().0, %error, "PD could not persist its time");
             return;
         }
 
-        let service = self.running.read().clone();
-        if let Some(service) = service
+        if let Some(service) = self.service()
             && let Err(error) = service.plan(now(&*self.clock)).await
         {
             tracing::info!(term = service.term().0, %error, "PD could not plan");
@@ -365,8 +352,7 @@ impl PdRole {
 
     /// Handles a store's heartbeat or long poll as PD. A `pd_term` of 0 in the response means that this node is not PD.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> HeartbeatResponse {
-        let service = self.running.read().clone();
-        let answer = match service {
+        let answer = match self.service() {
             Some(service) if request.listen_ms > 0 => self.long_poll_steps(&service, &request).await,
             Some(service) => service.heartbeat(now(&*self.clock), request).await,
             None => Err(MetaError::NotLeading(Box::new(self.not_pd_error()))),

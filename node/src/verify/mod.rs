@@ -203,10 +203,7 @@ impl Verifier {
         if let Some(reference) = trusted.filter(|store| hashes.contains_key(store)).or_else(|| majority_store(&hashes))
         {
             for store in hashes.keys().filter(|store| !hashes_match(&hashes[*store], &hashes[&reference])) {
-                differences.push(
-                    self.find_differences(region.id, mark, reference, &hashes[&reference], *store, &hashes[store])
-                        .await,
-                );
+                differences.push(self.find_differences(region.id, mark, &hashes, reference, *store).await);
             }
         }
 
@@ -233,11 +230,12 @@ impl Verifier {
         &self,
         region: RegionId,
         mark: u64,
+        hashes: &BTreeMap<StoreId, ReplicaHash>,
         reference: StoreId,
-        expected: &ReplicaHash,
         store: StoreId,
-        other: &ReplicaHash,
     ) -> ReplicaDifference {
+        let expected = &hashes[&reference];
+        let other = &hashes[&store];
         let mut difference = ReplicaDifference { store_id: store.0, than_store_id: reference.0, ..Default::default() };
         if expected.region != other.region {
             difference.region = format!("{:?} instead of {:?}", other.region, expected.region);
