@@ -518,7 +518,7 @@ impl Drop for Server {
 }
 
 /// Completes once [`Server::stop`] has been called.
-async fn wait_for_stop(mut stopping: watch::Receiver<bool>) {
+pub(crate) async fn wait_for_stop(mut stopping: watch::Receiver<bool>) {
     drop(stopping.wait_for(|is_stopping| *is_stopping).await);
 }
 

@@ -37,11 +37,11 @@ impl Backup for Services {
         Ok(Response::new(Done {}))
     }
     async fn get_backup_schedule(&self, _: Request<GetBackupScheduleRequest>) -> RpcResult<GetBackupScheduleResponse> {
-        let state = backup::cluster::backup_schedule(self.gateway()?).await.map_err(retry_status)?;
+        let state = backup::cluster::backup_schedule(self.admin.gateway()?).await.map_err(retry_status)?;
         Ok(Response::new(GetBackupScheduleResponse { state }))
     }
     async fn begin_backup(&self, _: Request<BeginBackupRequest>) -> RpcResult<BeginBackupResponse> {
-        let contents = backup::cluster::begin_backup(self.gateway()?).await.map_err(retry_status)?;
+        let contents = backup::cluster::begin_backup(self.admin.gateway()?).await.map_err(retry_status)?;
         tracing::info!(backup = contents.ts.0, "a backup begins");
         Ok(Response::new(BeginBackupResponse {
             snapshot: Some(BackupSnapshot { ts: contents.ts.0 }),
@@ -51,13 +51,13 @@ impl Backup for Services {
         }))
     }
     async fn renew_backup(&self, request: Request<BackupSnapshot>) -> RpcResult<Done> {
-        done_response(backup::cluster::renew_backup(self.gateway()?, Timestamp(request.into_inner().ts)).await)
+        done_response(backup::cluster::renew_backup(self.admin.gateway()?, Timestamp(request.into_inner().ts)).await)
     }
     async fn export(&self, request: Request<ExportRequest>) -> RpcResult<ExportResponse> {
         let ExportRequest { ts, range } = request.into_inner();
         let range = range.ok_or_else(|| Status::invalid_argument("an export needs a range"))?;
         let (run, resume_key) =
-            backup::cluster::export(self.gateway()?, Timestamp(ts), range.into()).await.map_err(retry_status)?;
+            backup::cluster::export(self.admin.gateway()?, Timestamp(ts), range.into()).await.map_err(retry_status)?;
         Ok(Response::new(ExportResponse { file: pack_run(run).await?, resume_key: resume_key.unwrap_or_default() }))
     }
     async fn activity(&self, _: Request<ActivityRequest>) -> RpcResult<ActivityResponse> {
@@ -69,11 +69,12 @@ impl Backup for Services {
         let BeginRestoreRequest { ts, next_id, borders, catalog, allows_misplaced } = request.into_inner();
         let catalog = if catalog.is_empty() { SortedRun::default() } else { unpack_run(catalog).await? };
         let on_misplaced = OnMisplaced::allowed_if(allows_misplaced);
-        let begun = backup::cluster::begin_restore(self.gateway()?, Timestamp(ts), next_id, &catalog, on_misplaced);
+        let begun =
+            backup::cluster::begin_restore(self.admin.gateway()?, Timestamp(ts), next_id, &catalog, on_misplaced);
         let finished = !begun.await.map_err(retry_status)?;
         if !finished
             && !borders.is_empty()
-            && let Err(error) = backup::cluster::split_for_restore(self.gateway()?, borders).await
+            && let Err(error) = backup::cluster::split_for_restore(self.admin.gateway()?, borders).await
         {
             tracing::info!(%error, "regions were not split for the restore; PD splits them when they are full");
         }
@@ -81,35 +82,37 @@ impl Backup for Services {
     }
     async fn restore_rows(&self, request: Request<RestoreRequest>) -> RpcResult<Done> {
         let RestoreRequest { ts, content, .. } = request.into_inner();
-        done_response(backup::cluster::restore_run(self.gateway()?, Timestamp(ts), unpack_run(content).await?).await)
+        let restored = backup::cluster::restore_run(self.admin.gateway()?, Timestamp(ts), unpack_run(content).await?);
+        done_response(restored.await)
     }
     async fn restore_catalog(&self, request: Request<RestoreRequest>) -> RpcResult<RestoreCatalogResponse> {
         let RestoreRequest { ts, content, standby } = request.into_inner();
         let catalog = unpack_run(content).await?;
-        let finished = backup::cluster::finish_restore(self.gateway()?, Timestamp(ts), &catalog, standby.as_ref());
+        let finished =
+            backup::cluster::finish_restore(self.admin.gateway()?, Timestamp(ts), &catalog, standby.as_ref());
         finished.await.map_err(retry_status)?;
         tracing::info!(backup = ts, "a restore has finished");
 
         // A standby keeps such branches, because the log may still bring their rows.
         let left_out_databases = match standby {
             Some(_) => Vec::new(),
-            None => self.sql_node()?.drop_branches_without_source().await.map_err(retry_status)?,
+            None => self.admin.sql_node()?.drop_branches_without_source().await.map_err(retry_status)?,
         };
         Ok(Response::new(RestoreCatalogResponse { left_out_databases }))
     }
     async fn get_standby(&self, _: Request<GetStandbyRequest>) -> RpcResult<GetStandbyResponse> {
-        backup::cluster::standby_state(self.gateway()?).await.map(Response::new).map_err(retry_status)
+        backup::cluster::standby_state(self.admin.gateway()?).await.map(Response::new).map_err(retry_status)
     }
     async fn apply_log(&self, request: Request<tonic::Streaming<ApplyLogRequest>>) -> RpcResult<Done> {
-        done_response(super::apply_log::apply(self.gateway()?, request.into_inner()).await)
+        done_response(super::apply_log::apply(self.admin.gateway()?, request.into_inner()).await)
     }
     async fn set_standby_error(&self, request: Request<SetStandbyErrorRequest>) -> RpcResult<Done> {
-        done_response(backup::cluster::set_standby_error(self.gateway()?, request.into_inner().error).await)
+        done_response(backup::cluster::set_standby_error(self.admin.gateway()?, request.into_inner().error).await)
     }
     async fn promote(&self, request: Request<PromoteRequest>) -> RpcResult<PromoteResponse> {
-        let promotion = backup::cluster::promote(self.gateway()?, request.into_inner().allows_loss);
+        let promotion = backup::cluster::promote(self.admin.gateway()?, request.into_inner().allows_loss);
         let Promotion { state, lost_transactions } = promotion.await.map_err(retry_status)?;
-        let left_out_databases = self.sql_node()?.drop_branches_without_source().await.map_err(retry_status)?;
+        let left_out_databases = self.admin.sql_node()?.drop_branches_without_source().await.map_err(retry_status)?;
         Ok(Response::new(PromoteResponse { state: Some(state), left_out_databases, lost_transactions }))
     }
 
@@ -119,6 +122,6 @@ impl Backup for Services {
         &self,
         request: Request<tonic::Streaming<proto::wire::RestoreDatabaseRequest>>,
     ) -> RpcResult<Self::RestoreDatabaseStream> {
-        Ok(Response::new(super::restore_database::start(self.sql_node()?, &self.tasks, request.into_inner())))
+        Ok(Response::new(super::restore_database::start(self.admin.sql_node()?, &self.tasks, request.into_inner())))
     }
 }

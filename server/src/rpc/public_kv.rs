@@ -21,7 +21,11 @@ use proto::wire::{
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use self::Privilege::{Select, Update};
-use super::{incoming::Caller, kv_answers::AnswerBuilder, services::Services};
+use super::{
+    incoming::Caller,
+    kv_answers::AnswerBuilder,
+    services::{RpcResult, Services},
+};
 
 /// How long before its deadline the server fails a call with DEADLINE_EXCEEDED. At the deadline itself, the gRPC
 /// transport would fail it with the less helpful CANCELLED.
@@ -29,8 +33,6 @@ const BEFORE_THE_TRANSPORT: Duration = Duration::from_millis(20);
 
 /// The default and maximum timeout of a call. It is longer than the kv client's own retries.
 const LONGEST_CALL: Duration = Duration::from_secs(20);
-
-type RpcResult<T> = Result<Response<T>, Status>;
 
 fn caller_of<T>(request: &Request<T>) -> Result<&Arc<Caller>, Status> {
     request.extensions().get().ok_or_else(|| Status::internal("an unknown caller"))
@@ -49,7 +51,7 @@ impl Services {
         if caller.role >= CertificateRole::Admin {
             return Ok(NamespaceGrant { select: true, update: true, ..NamespaceGrant::default() });
         }
-        Ok(self.gateway()?.namespace_privileges(&caller.name, namespace).unwrap_or_default())
+        Ok(self.admin.gateway()?.namespace_privileges(&caller.name, namespace).unwrap_or_default())
     }
 
     /// Fails with PERMISSION_DENIED unless the caller has all of `needed` on the namespace, and with
@@ -67,7 +69,7 @@ impl Services {
             }
         }
 
-        if needed.contains(&Update) && self.gateway()?.known_catalog().is_standby() {
+        if needed.contains(&Update) && self.admin.gateway()?.known_catalog().is_standby() {
             return Err(Status::failed_precondition("the cluster is a standby, and takes no writes (25006)"));
         }
         Ok(())

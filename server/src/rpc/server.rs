@@ -167,10 +167,7 @@ pub async fn serve(
     let GuardedServices { routes, roles } = all_services(services, engine).await?;
     let roles = ServiceRoles::from(roles);
 
-    let stopped = || {
-        let mut stopping = stopping.clone();
-        async move { stopping.wait_for(|stop| *stop).map(|_| ()).await }
-    };
+    let stopped = || crate::process::wait_for_stop(stopping.clone());
     let start_server = |limits: Http2Limits| {
         let (sender, receiver) = mpsc::channel(1);
         let roles = roles.clone();

@@ -9,7 +9,6 @@ use futures::{
     channel::oneshot,
     future::{Either, select},
 };
-use gateway::Gateway;
 use kv::{
     Pd as _,
     resource_group::{self, Share},
@@ -164,16 +163,6 @@ impl Founding for Services {
     }
 }
 
-impl Services {
-    pub(super) fn gateway(&self) -> Result<&Arc<Gateway>, Status> {
-        self.admin.gateway()
-    }
-
-    pub(super) fn sql_node(&self) -> Result<&Arc<session::SqlNode>, Status> {
-        self.admin.sql_node()
-    }
-}
-
 pub(super) fn done_response(result: SqlResult<()>) -> RpcResult<Done> {
     result.map(|()| Response::new(Done {})).map_err(retry_status)
 }
@@ -182,7 +171,7 @@ pub(super) fn done_response(result: SqlResult<()>) -> RpcResult<Done> {
 impl Admin for Services {
     async fn cluster_status(&self, _: Request<ClusterStatusRequest>) -> RpcResult<ClusterStatusResponse> {
         let status = self.admin.pd()?.cluster_status().await.map_err(pd_status)?;
-        Ok(Response::new(ClusterStatusResponse { serves_sql: self.gateway().is_ok(), ..status }))
+        Ok(Response::new(ClusterStatusResponse { serves_sql: self.admin.gateway().is_ok(), ..status }))
     }
     async fn list_regions(&self, request: Request<ScanRegionsRequest>) -> RpcResult<ScanRegionsResponse> {
         let ScanRegionsRequest { range, limit } = request.into_inner();

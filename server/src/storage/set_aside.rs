@@ -49,7 +49,7 @@ const REGIONS_PAGE: u32 = 1024;
 /// must poll the node's start in the same task, and drop it at once, so that no registration comes in between.
 pub async fn sound_predecessor(server: &Server) -> Restart {
     let is_unregistered = || matches!(server.node.identity(), Ok(None));
-    let options = rocks_options(server);
+    let options = server.settings.memory.rocks();
 
     let mut backoff = kv::Backoff::new(FIRST_CHECK_PAUSE, MAX_CHECK_PAUSE);
     while !matches!(server.node.identity(), Ok(Some(_))) {
@@ -66,10 +66,6 @@ pub async fn sound_predecessor(server: &Server) -> Restart {
         }
     }
     std::future::pending().await
-}
-
-fn rocks_options(server: &Server) -> RocksOptions {
-    server.settings.memory.rocks()
 }
 
 /// Fails unless the store passes the checks of a start, and all its files can be read.
@@ -134,7 +130,7 @@ async fn clean_up_once(server: Arc<Server>) -> anyhow::Result<Duration> {
     let ranges = replacement::rebuilt_ranges(&all_regions(&server).await?, &predecessors);
 
     tracing::warn!("the rebuild lacks room: the damaged store keeps only the regions that are not rebuilt yet");
-    let options = rocks_options(&server);
+    let options = server.settings.memory.rocks();
     let encryption = data_dir.encryption();
     on_thread(move || stores.iter().try_for_each(|store| discard_ranges(store, options, &encryption, &ranges))).await?;
     Ok(MAKE_ROOM_PAUSE)

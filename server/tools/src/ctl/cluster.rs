@@ -115,12 +115,6 @@ async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output
     Ok(render_fields([("cluster_version", json!(fetch_status(client).await?.version))], output))
 }
 
-pub(super) async fn run_pd(client: &mut Client, verb: &PdCommand, output: Output) -> anyhow::Result<String> {
-    match verb {
-        PdCommand::Leader => show_pd_leader(client, output).await,
-    }
-}
-
 async fn fetch_status(client: &mut Client) -> anyhow::Result<Cluster> {
     message(client.get_cluster(GetClusterRequest {}).await)
 }
@@ -248,7 +242,7 @@ async fn wait_ready(
     }
 }
 
-async fn show_pd_leader(client: &mut Client, output: Output) -> anyhow::Result<String> {
+pub(super) async fn show_pd_leader(client: &mut Client, output: Output) -> anyhow::Result<String> {
     let s = fetch_status(client).await?;
     let peer = s.pd.context("no PD leader is known")?;
     let of_leader = s.stores.iter().find(|store| store.id == peer.store_id);

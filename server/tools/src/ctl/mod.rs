@@ -115,7 +115,7 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
         CtlCommand::Operation(verb) => operation::run(&mut client, verb, output).await,
         CtlCommand::Operator(verb) => operator::run(&mut client, verb, output).await,
         CtlCommand::Scheduler(verb) => operator::run_scheduler(&mut client, verb, output).await,
-        CtlCommand::Pd(verb) => cluster::run_pd(&mut client, verb, output).await,
+        CtlCommand::Pd(cluster::PdCommand::Leader) => cluster::show_pd_leader(&mut client, output).await,
         CtlCommand::Check(check) => check::run(remote, check, output).await,
         CtlCommand::Encryption(options) => encryption::run(&mut client, remote, options, output).await,
         CtlCommand::Login(verb) => login::run(&mut client, verb, output).await,
