@@ -41,14 +41,6 @@ pub(super) struct Driver {
     tasks: Tasks,
 }
 
-/// The outcome of one transaction, and the state of its connection afterwards.
-enum TransactionOutcome {
-    /// The transaction ended with this outcome, and the connection can be used again.
-    Answered(Outcome),
-    /// The transaction ended with this outcome, and left the connection unusable.
-    Broken(Outcome),
-}
-
 impl Driver {
     pub(super) fn new(dsns: &[String], timeout: Duration) -> anyhow::Result<Driver> {
         let servers = dsns.iter().map(|dsn| parse_dsn(dsn)).collect::<anyhow::Result<_>>()?;
@@ -113,10 +105,9 @@ impl Driver {
         let since = self.elapsed();
         loop {
             let session = self.connect_any().await?;
-            let error = match tokio::time::timeout(self.timeout, session.query_uncached(sql)).await {
-                Ok(Ok(row)) => return Ok(row),
-                Ok(Err(error)) => error_summary(&error),
-                Err(_) => "no answer in time".to_owned(),
+            let error = match within(self.timeout, session.query_uncached(sql)).await {
+                Ok(row) => return Ok(row),
+                Err(error) => error,
             };
 
             if self.elapsed() - since > PATIENCE {
@@ -128,14 +119,12 @@ impl Driver {
 
     /// Connects to one server, with a timeout because a paused server accepts TCP connections but never answers.
     async fn connect(&self, server: &Config) -> Result<Session, String> {
-        let opened = tokio::time::timeout(self.timeout, Session::connect(server, &self.tasks)).await;
-        opened.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error_summary(&error))
+        within(self.timeout, Session::connect(server, &self.tasks)).await
     }
 
     pub(super) async fn connect_at_level(&self, server: &Config, level: Level) -> Result<Session, String> {
         let session = self.connect(server).await?;
-        let set = tokio::time::timeout(self.timeout, session.set_default_isolation(level)).await;
-        set.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error_summary(&error))?;
+        within(self.timeout, session.set_default_isolation(level)).await?;
         Ok(session)
     }
 
@@ -191,18 +180,14 @@ impl Driver {
 
             let mut attempt = TransactionAttempt::new(open);
             let invoked_ns = self.elapsed_ns();
-            let end = {
-                let step = load.step(&mut attempt, &mut rng);
-                tokio::time::timeout(self.timeout, step).await
-            };
-            let end = self.classify_outcome(open, &attempt, end, recorder).await;
+            let end = tokio::time::timeout(self.timeout, load.step(&mut attempt, &mut rng)).await;
+            let (outcome, is_usable) = self.classify_outcome(open, &attempt, end, recorder).await;
 
-            let (TransactionOutcome::Answered(outcome) | TransactionOutcome::Broken(outcome)) = end;
             let operations = attempt.operations;
             let returned_ns = self.elapsed_ns();
             recorder.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
 
-            if matches!(end, TransactionOutcome::Broken(_)) || outcome == Outcome::Unknown {
+            if !is_usable || outcome == Outcome::Unknown {
                 session = None;
                 number += pace.sessions;
                 server = (server + 1) % self.servers.len();
@@ -212,18 +197,19 @@ impl Driver {
         number
     }
 
+    /// Returns the outcome of a transaction, and whether its connection can be used again.
     async fn classify_outcome(
         &self,
         session: &Session,
         attempt: &TransactionAttempt<'_>,
         end: Result<Result<(), Error>, tokio::time::error::Elapsed>,
         recorder: &HistoryRecorder,
-    ) -> TransactionOutcome {
+    ) -> (Outcome, bool) {
         let error = match end {
-            Ok(Ok(())) => return TransactionOutcome::Answered(attempt.outcome(None)),
+            Ok(Ok(())) => return (attempt.outcome(None), true),
             Err(_) => {
                 recorder.count_error("no answer in time");
-                return TransactionOutcome::Broken(attempt.outcome(None));
+                return (attempt.outcome(None), false);
             }
             Ok(Err(error)) => error,
         };
@@ -232,11 +218,8 @@ impl Driver {
         let outcome = attempt.outcome(Some(&error));
 
         // A failed transaction stays open until it is rolled back.
-        let rollback = tokio::time::timeout(self.timeout, session.batch_execute("ROLLBACK")).await;
-        match rollback {
-            Ok(Ok(())) if !session.is_closed() => TransactionOutcome::Answered(outcome),
-            _ => TransactionOutcome::Broken(outcome),
-        }
+        let rollback = within(self.timeout, session.batch_execute("ROLLBACK")).await;
+        (outcome, rollback.is_ok() && !session.is_closed())
     }
 
     pub(super) async fn pause_for_rate(&self, pace: &LoadOptions, chance: &mut ChaCha8Rng) {
@@ -253,17 +236,12 @@ impl Driver {
             let session = self.connect_any().await?;
             let mut attempt = TransactionAttempt::new(&session);
             let invoked_ns = self.elapsed_ns();
-            let result = tokio::time::timeout(PATIENCE, load.look(&mut attempt)).await;
-            let error = match result {
-                Ok(Ok(())) => {
-                    let outcome = attempt.outcome(None);
-                    let operations = attempt.operations;
-                    let returned_ns = self.elapsed_ns();
-                    recorder.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
-                    return Ok(());
-                }
-                Ok(Err(error)) => error_summary(&error),
-                Err(_) => "no answer in time".to_owned(),
+            let Err(error) = within(PATIENCE, load.look(&mut attempt)).await else {
+                let outcome = attempt.outcome(None);
+                let operations = attempt.operations;
+                let returned_ns = self.elapsed_ns();
+                recorder.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
+                return Ok(());
             };
 
             recorder.count_error(&error);
@@ -278,6 +256,12 @@ impl Driver {
 /// Each client's random seed is the run's seed times this constant, plus the client's index. The factor keeps client 1
 /// of seed 5 from repeating client 0 of seed 6.
 const SEATS_APART: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// Waits up to `limit` for a server's answer. An error is returned as its summary.
+async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
+    let answer = tokio::time::timeout(limit, call).await.map_err(|_| "no answer in time".to_owned())?;
+    answer.map_err(|error| error_summary(&error))
+}
 
 /// Returns a short description of an error, under which errors of the same kind are counted together.
 pub(super) fn error_summary(error: &Error) -> String {

@@ -63,6 +63,7 @@ impl fmt::Display for OutcomeCounts {
     }
 }
 
+#[derive(Default)]
 struct RecorderState {
     file: Option<LineWriter<File>>,
     write_error: Option<std::io::Error>,
@@ -86,12 +87,7 @@ impl HistoryRecorder {
         };
         let file = path.map(|p| create(p).with_context(|| format!("writing {}", p.display()))).transpose()?;
 
-        let state = RecorderState {
-            file,
-            write_error: None,
-            transactions: keep.then(Vec::new),
-            counts: OutcomeCounts::default(),
-        };
+        let state = RecorderState { file, transactions: keep.then(Vec::new), ..RecorderState::default() };
         Ok(HistoryRecorder { header, state: Mutex::new(state) })
     }
 
@@ -111,11 +107,7 @@ impl HistoryRecorder {
 
     /// Counts one occurrence of the error with the description `description`.
     pub(super) fn count_error(&self, description: &str) {
-        let errors = &mut self.state.lock().counts.errors;
-        match errors.get_mut(description) {
-            Some(count) => *count += 1,
-            None => drop(errors.insert(description.to_owned(), 1)),
-        }
+        *self.state.lock().counts.errors.entry(description.to_owned()).or_default() += 1;
     }
 
     /// Returns the counts so far.

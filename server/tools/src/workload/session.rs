@@ -44,6 +44,9 @@ pub(super) fn parse_dsn(dsn: &str) -> anyhow::Result<Config> {
     Ok(config)
 }
 
+/// The parameters of a statement.
+type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
+
 /// A connection with its prepared statements.
 pub(super) struct Session {
     client: Client,
@@ -74,7 +77,7 @@ impl Session {
         self.client.batch_execute(sql).await
     }
 
-    pub(super) async fn query(&self, sql: &'static str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
+    pub(super) async fn query(&self, sql: &'static str, values: Values<'_>) -> Result<Vec<Row>, Error> {
         let cached = self.statements.lock().get(sql).cloned();
         let statement = match cached {
             Some(statement) => statement,
@@ -148,20 +151,21 @@ impl<'a> TransactionAttempt<'a> {
     }
 
     /// Runs a statement inside the open transaction block.
-    pub(super) async fn query(&self, sql: &'static str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
+    pub(super) async fn query(&self, sql: &'static str, values: Values<'_>) -> Result<Vec<Row>, Error> {
         self.session.query(sql, values).await
     }
 
     /// Runs a statement in autocommit mode, as the whole transaction.
-    pub(super) async fn run_autocommit(
-        &mut self,
-        sql: &'static str,
-        values: &[&(dyn ToSql + Sync)],
-    ) -> Result<Vec<Row>, Error> {
+    pub(super) async fn run_autocommit(&mut self, sql: &'static str, values: Values<'_>) -> Result<Vec<Row>, Error> {
         self.phase = TransactionPhase::Deciding;
         let rows = self.session.query(sql, values).await?;
         self.phase = TransactionPhase::Committed;
         Ok(rows)
+    }
+
+    /// Runs a statement `alone`, in autocommit mode, or else inside the open transaction block.
+    pub(super) async fn run(&mut self, alone: bool, sql: &'static str, values: Values<'_>) -> Result<Vec<Row>, Error> {
+        if alone { self.run_autocommit(sql, values).await } else { self.query(sql, values).await }
     }
 
     pub(super) async fn commit(&mut self) -> Result<(), Error> {

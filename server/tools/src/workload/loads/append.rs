@@ -167,34 +167,18 @@ async fn run_step(
         Step::Append(n, value) => {
             attempt.operations.push(Operation::Append(n as u64, value));
             let text = value.to_string();
-            if alone {
-                attempt.run_autocommit(table.append_sql, &[&key(n), &n, &text]).await?
-            } else {
-                attempt.query(table.append_sql, &[&key(n), &n, &text]).await?
-            };
+            attempt.run(alone, table.append_sql, &[&key(n), &n, &text]).await?;
         }
         Step::Read(n) => {
-            let rows = if alone {
-                attempt.run_autocommit(table.read_sql, &[&key(n)]).await?
-            } else {
-                attempt.query(table.read_sql, &[&key(n)]).await?
-            };
+            let rows = attempt.run(alone, table.read_sql, &[&key(n)]).await?;
             attempt.operations.push(Operation::List(n as u64, list(&rows)?));
         }
         Step::ReadByIndex(n) => {
-            let rows = if alone {
-                attempt.run_autocommit(table.read_by_index, &[&n]).await?
-            } else {
-                attempt.query(table.read_by_index, &[&n]).await?
-            };
+            let rows = attempt.run(alone, table.read_by_index, &[&n]).await?;
             attempt.operations.push(Operation::List(n as u64, list(&rows)?));
         }
         Step::ReadRange(first, last) => {
-            let rows = if alone {
-                attempt.run_autocommit(table.read_range, &[&first, &last]).await?
-            } else {
-                attempt.query(table.read_range, &[&first, &last]).await?
-            };
+            let rows = attempt.run(alone, table.read_range, &[&first, &last]).await?;
             record_list_reads(attempt, &rows, first..=last)?;
         }
     }
