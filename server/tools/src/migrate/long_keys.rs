@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::{
     extensions::HAS_USER_ROWS,
+    report::AssessmentReport,
     servers::SourceDatabase,
     tables::{IS_USER_RELATION, RelationName},
 };
@@ -67,15 +68,6 @@ struct Index {
     estimate: String,
 }
 
-/// Sentences about the indexes with long entries.
-#[derive(Default)]
-pub(super) struct LongKeys {
-    /// About entries that the cluster is certain to refuse.
-    pub blockers: Vec<String>,
-    /// About entries that it may refuse.
-    pub remarks: Vec<String>,
-}
-
 async fn indexes_by_table(source: &SourceDatabase) -> anyhow::Result<BTreeMap<RelationName, Vec<Index>>> {
     let query = INDEXES
         .replace("{USER}", &format!("{IS_USER_RELATION} AND {HAS_USER_ROWS}"))
@@ -105,25 +97,24 @@ fn count_query(table: &RelationName, indexes: &[Index]) -> String {
     format!("SELECT ARRAY[{}] FROM ONLY {}", counts.join(", "), table.quoted())
 }
 
-/// Reads each table once whose keys are not short by their types, and counts the long ones.
-pub(super) async fn find(source: &SourceDatabase) -> anyhow::Result<LongKeys> {
-    let mut long_keys = LongKeys::default();
+/// Reads each table once whose keys are not short by their types, and adds the count of the long ones to `report`.
+pub(super) async fn find(source: &SourceDatabase, report: &mut AssessmentReport) -> anyhow::Result<()> {
     for (table, indexes) in indexes_by_table(source).await? {
         let counts: Vec<i64> = source.client.query_one(&count_query(&table, &indexes), &[]).await?.try_get(0)?;
 
         for (Index { name, .. }, [certain, possible]) in indexes.iter().zip(counts.as_chunks::<2>().0) {
             if *certain > 0 {
-                long_keys.blockers.push(format!(
+                report.blockers.push(format!(
                     "The index {name} of {table} has entries ({certain}) of more than {MAX_KEY_BYTES} bytes. \
                      Shorten the values, or index a hash of them."
                 ));
             } else if *possible > 0 {
-                long_keys.remarks.push(format!(
+                report.remarks.push(format!(
                     "The index {name} of {table} has entries ({possible}) that may exceed {MAX_KEY_BYTES} bytes in \
                      the cluster. The migration would stop at such a row."
                 ));
             }
         }
     }
-    Ok(long_keys)
+    Ok(())
 }

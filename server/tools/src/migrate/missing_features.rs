@@ -10,6 +10,7 @@ use tokio_postgres::{Client, Row, error::SqlState};
 
 use super::{
     dump::SchemaDump,
+    report::AssessmentReport,
     script::{self, Mention},
     servers::{SourceDatabase, TargetDatabase, is_transient},
     tables::IS_USER_RELATION,
@@ -118,21 +119,13 @@ async fn lacks_function(client: &Client, name: &str) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// The definitions that use something which the cluster lacks.
-#[derive(Default)]
-pub(super) struct Findings {
-    /// Those that would fail when they are used.
-    pub unusable: Vec<String>,
-    /// Those in which the name may also be that of a user's object.
-    pub remarks: Vec<String>,
-}
-
-/// Examines the definitions of `dump`. `scratch` has the schema in an open transaction.
+/// Reports the definitions of `dump` that use what the cluster lacks. `scratch` has the schema in an open transaction.
 pub(super) async fn find(
     source: &SourceDatabase,
     scratch: &TargetDatabase,
     dump: &SchemaDump,
-) -> anyhow::Result<Findings> {
+    report: &mut AssessmentReport,
+) -> anyhow::Result<()> {
     let definitions = dump.0.iter().filter(|at| at.sql.starts_with("CREATE ") || at.sql.starts_with("ALTER TABLE "));
     let uses = Vec::from_iter(definitions.map(|definition| (&definition.summary, script::mentions(&definition.sql))));
     let key = |mention: &Mention| (mention.name.clone(), mention.is_call);
@@ -156,7 +149,6 @@ pub(super) async fn find(
         }
     }
 
-    let mut findings = Findings::default();
     for (summary, mentions) in &uses {
         let names = |referent: Referent| {
             let fits =
@@ -165,10 +157,10 @@ pub(super) async fn find(
             names.dedup();
             (!names.is_empty()).then(|| names.join(", "))
         };
-        findings.unusable.extend(names(Referent::Provided).map(|names| format!("{summary}\n    uses {names}")));
-        findings.remarks.extend(names(Referent::Either).map(|names| {
+        report.unusable.extend(names(Referent::Provided).map(|names| format!("{summary}\n    uses {names}")));
+        report.remarks.extend(names(Referent::Either).map(|names| {
             format!("{summary}\n    uses {names}, which FlareDB lacks, unless it means your own of that name.")
         }));
     }
-    Ok(findings)
+    Ok(())
 }

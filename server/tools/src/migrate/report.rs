@@ -132,9 +132,7 @@ impl AssessmentReport {
             scratch.client.batch_execute("BEGIN").await?;
             let statements = schema::schema_statements(source, &scratch, dump).await?;
             self.diagnostics = schema::try_statements(&scratch, &statements).await?;
-            let findings = missing_features::find(source, &scratch, dump).await?;
-            self.unusable = findings.unusable;
-            self.remarks.extend(findings.remarks);
+            missing_features::find(source, &scratch, dump, self).await?;
 
             // After a refusal, rehearsing the cut-over would only repeat it.
             if self.diagnostics.refusals.is_empty() {
@@ -288,12 +286,10 @@ pub(super) async fn assess(
     let mut blockers = query_texts(&source.client, &problems).await?;
     blockers.extend(cut_over_problems(source).await?);
 
-    let long_keys = long_keys::find(source).await?;
-    blockers.extend(long_keys.blockers);
-    let mut remarks = remarks(pair, options, &tables).await?;
-    remarks.extend(long_keys.remarks);
+    let remarks = remarks(pair, options, &tables).await?;
 
     let mut report = AssessmentReport { subject, blockers, remarks, ..AssessmentReport::default() };
+    long_keys::find(source, &mut report).await?;
     let locale = match report.examine_target(pair, options).await? {
         Some(present) => present,
         None => Locale::of_source(source).await?,
