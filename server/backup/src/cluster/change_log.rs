@@ -26,7 +26,7 @@ use proto::{
 
 use super::{
     catalog_ranges, data_ranges,
-    live_keys::{LiveTables, TableStorage},
+    live_keys::{LiveKeys, TableStorage},
     prepared::{PreparedNames, are_names_allowed, backup_rows},
     snapshot::Snapshot,
 };
@@ -40,7 +40,7 @@ pub struct ChangeLog {
     position: Timestamp,
     /// The permanent tables and the databases at `position`, by the keys of their records.
     tables: BTreeMap<Bytes, TableStorage>,
-    live_tables: LiveTables,
+    live_tables: LiveKeys,
     /// Whether an earlier step has had the names of prepared transactions.
     has_logged_names: bool,
 }
@@ -71,7 +71,7 @@ impl SchemaChanges {
     }
 
     /// Returns the ranges to read whole, by commit timestamp. `tables` has all origins of the step.
-    fn ranges_to_copy(&self, tables: &LiveTables) -> BTreeMap<Timestamp, Vec<KeyRange>> {
+    fn ranges_to_copy(&self, tables: &LiveKeys) -> BTreeMap<Timestamp, Vec<KeyRange>> {
         let filled_at = BTreeMap::from_iter(self.filled_tables.iter().copied());
         let has_origin = |(range, commit_ts): &&(KeyRange, Timestamp)| {
             let storage_id = split_table_prefix(&range.start).map_or(0, |(_, storage_id, _)| storage_id);
@@ -108,14 +108,14 @@ impl ChangeLog {
             }
         }
 
-        let live_tables = LiveTables::default();
+        let live_tables = LiveKeys::default();
         let mut log = ChangeLog { client, position: since, tables, live_tables, has_logged_names: false };
         log.collect_live_tables();
         Ok(log)
     }
 
     fn collect_live_tables(&mut self) {
-        self.live_tables = LiveTables::default();
+        self.live_tables = LiveKeys::default();
         for table in self.tables.values() {
             self.live_tables.add(table);
         }

@@ -120,25 +120,37 @@ impl TableStorage {
     }
 }
 
-/// The permanent tables and indexes of a catalog, and the large objects of its databases.
+/// The keys that a catalog gives a meaning to: those of its permanent tables and indexes, and of the large objects of
+/// its databases.
 #[derive(Clone, Debug)]
-pub(super) struct LiveTables {
+pub struct LiveKeys {
     /// The index ids of each storage id.
     indexes: BTreeMap<u64, BTreeSet<u32>>,
     /// The storage ids that are missing from backups, because they have an origin.
     unfilled: BTreeSet<u64>,
 }
 
-impl Default for LiveTables {
+impl Default for LiveKeys {
     /// Has the large objects of the built-in databases, which need no record.
     fn default() -> Self {
         let new_cluster = CatalogSnapshot::default();
         let indexes = new_cluster.databases().map(|database| (database.large_objects, BTreeSet::new())).collect();
-        LiveTables { indexes, unfilled: BTreeSet::new() }
+        LiveKeys { indexes, unfilled: BTreeSet::new() }
     }
 }
 
-impl LiveTables {
+impl LiveKeys {
+    /// Reads the catalog of a backup. Fails with XX001 if a record does not decode.
+    pub fn of(catalog: &SortedRun) -> SqlResult<Self> {
+        let mut live = LiveKeys::default();
+        for (key, value) in catalog.rows() {
+            if let Some(storage) = TableStorage::decode(key, value)? {
+                live.add(&storage);
+            }
+        }
+        Ok(live)
+    }
+
     /// Adds a table. Indexes that are already known for its storage id stay.
     pub(super) fn add(&mut self, table: &TableStorage) {
         self.indexes.entry(table.id).or_default().extend(&table.indexes);
@@ -164,33 +176,14 @@ impl LiveTables {
             Some(_) => true,
         }
     }
-}
-
-/// The keys that a catalog gives a meaning to.
-#[derive(Debug, Default)]
-pub struct LiveKeys {
-    tables: LiveTables,
-}
-
-impl LiveKeys {
-    /// Reads the catalog of a backup. Fails with XX001 if a record does not decode.
-    pub fn of(catalog: &SortedRun) -> SqlResult<Self> {
-        let mut live = LiveKeys::default();
-        for (key, value) in catalog.rows() {
-            if let Some(storage) = TableStorage::decode(key, value)? {
-                live.tables.add(&storage);
-            }
-        }
-        Ok(live)
-    }
 
     /// Returns `false` for the rows, index entries, statistics and large objects of what the catalog does not have.
     pub fn contains(&self, key: &[u8]) -> bool {
         match split_prefix(key) {
             Some((SQL_KEYSPACE, STATISTICS, SUMMARIES | SAMPLES | COLUMN_STATISTICS, id)) => {
-                id.first_chunk().is_some_and(|id| self.tables.indexes.contains_key(&u64::from_be_bytes(*id)))
+                id.first_chunk().is_some_and(|id| self.indexes.contains_key(&u64::from_be_bytes(*id)))
             }
-            _ => self.tables.allows_key(key),
+            _ => self.allows_key(key),
         }
     }
 }
@@ -218,9 +211,9 @@ mod tests {
     #[test]
     fn the_data_of_dropped_objects_is_not_live() {
         let mut live = LiveKeys::default();
-        live.tables.add(&storage(100, &[20_001]));
-        live.tables.add(&TableStorage { unfilled: vec![400], ..storage(300, &[]) });
-        live.tables.add(&storage(400, &[]));
+        live.add(&storage(100, &[20_001]));
+        live.add(&TableStorage { unfilled: vec![400], ..storage(300, &[]) });
+        live.add(&storage(400, &[]));
         let has = |table, index| live.contains(&index_prefix(SQL_KEYSPACE, table, index));
         assert_eq!([has(100, 0), has(100, 20_001), has(100, 20_002), has(200, 0)], [true, true, false, false]);
         assert!(!has(400, 0), "a table with an origin");
