@@ -21,13 +21,6 @@ use tonic::{Code, Status};
 
 use super::{Nodes, RestorePoint, format, nodes::backup_client};
 
-/// The outcome of [`restore_database`].
-#[derive(Debug)]
-pub struct RestoredDatabase {
-    /// What the user should know about the new database.
-    pub warnings: Vec<String>,
-}
-
 /// Sends one message. Returns `false` if the call has ended; its responses then say why.
 async fn send(requests: &mut Sender<RestoreDatabaseRequest>, step: Step) -> bool {
     requests.send(RestoreDatabaseRequest { step: Some(step) }).await.is_ok()
@@ -68,14 +61,14 @@ fn restore_error(status: Status, new_name: &str) -> anyhow::Error {
 
 /// Restores `database` as it was at `point`, under the name `new_name`. The new database appears complete or not at
 /// all. Fails if the backup has no such database, or if the name is taken. Without `allows_misplaced`, also fails if the
-/// stores for the constraints of its tables are lacking.
+/// stores for the constraints of its tables are lacking. Returns the warnings for the user.
 pub async fn restore_database(
     nodes: &Nodes,
     point: &RestorePoint<'_>,
     database: &str,
     new_name: &str,
     allows_misplaced: bool,
-) -> anyhow::Result<RestoredDatabase> {
+) -> anyhow::Result<Vec<String>> {
     let opening = nodes.call_with_retry(None, async |node| {
         let (requests, receiver) = channel(0);
         let response = backup_client(node).restore_database(receiver).await;
@@ -97,7 +90,7 @@ pub async fn restore_database(
                 let warning = |role: &String| {
                     format!("the role \"{role}\" did not exist, and was created without LOGIN or other attributes")
                 };
-                return Ok(RestoredDatabase { warnings: outcome.created_roles.iter().map(warning).collect() });
+                return Ok(outcome.created_roles.iter().map(warning).collect());
             }
         }
     }

@@ -57,17 +57,8 @@ pub fn check_has_all_databases(point: &RestorePoint<'_>) -> anyhow::Result<()> {
 
 /// Restores `point` into a new cluster, or resumes doing so. Returns the names of the databases that are left out, or
 /// `None` if `point` was already restored there. Without `allows_misplaced`, fails before the first row if the stores for
-/// the placement constraints are lacking.
+/// the placement constraints are lacking. With `standby`, the cluster becomes one with that state.
 pub async fn restore(
-    nodes: &Nodes,
-    point: &RestorePoint<'_>,
-    allows_misplaced: bool,
-) -> anyhow::Result<Option<Vec<String>>> {
-    restore_as(nodes, point, allows_misplaced, None).await
-}
-
-/// Like [`restore`]. With `standby`, the cluster becomes one with that state.
-pub(crate) async fn restore_as(
     nodes: &Nodes,
     point: &RestorePoint<'_>,
     allows_misplaced: bool,

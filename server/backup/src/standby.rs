@@ -38,7 +38,7 @@ use super::{
     location::{self, UnreachableLocation},
     net_changes::{ChangeSorter, NetChanges},
     nodes::{UnavailableCluster, backup_client},
-    restore::{check_target, restore_as},
+    restore::{check_target, restore},
     restore_point::{FILES_AT_ONCE, MANIFESTS_AT_ONCE, SORT_BYTES, read_changes},
     timeline::{self, Span},
 };
@@ -220,7 +220,7 @@ impl<'a> LogApplier<'a> {
         };
         self.state.position = state.position;
         self.renew_marker().await;
-        restore_as(self.nodes, &point, self.allowances.misplaced, Some(state)).await?;
+        restore(self.nodes, &point, self.allowances.misplaced, Some(state)).await?;
 
         let is_standby = get_standby(self.nodes).await?.1.state.is_some();
         ensure!(is_standby, "the cluster was restored without --follow: use a new cluster");

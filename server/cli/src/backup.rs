@@ -516,16 +516,16 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
     let cluster_version = nodes.cluster_version().await?;
     let outcome = match options.database.zip(options.new_name) {
         Some((database, new_name)) => {
-            let restored =
+            let warnings =
                 backup::database::restore_database(&nodes, &point, &database, &new_name, options.allow_misplaced)
                     .await?;
-            for warning in &restored.warnings {
+            for warning in &warnings {
                 warn(warning);
             }
             note_paused_jobs(&catalog::job_pause::resume_statement(&new_name), cluster_version);
             "restored"
         }
-        None => match backup::restore(&nodes, &point, options.allow_misplaced).await? {
+        None => match backup::restore(&nodes, &point, options.allow_misplaced, None).await? {
             Some(left_out_databases) => {
                 warn_of_left_out_databases(&left_out_databases);
                 note_paused_jobs("SELECT flaredb.resume_jobs()", cluster_version);

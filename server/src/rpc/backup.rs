@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use admin::retry_status;
-use backup::{cluster::Promotion, format};
+use backup::format;
 use bytes::Bytes;
 use gateway::placement::OnMisplaced;
 use kv::SortedRun;
@@ -111,9 +111,9 @@ impl Backup for Services {
     }
     async fn promote(&self, request: Request<PromoteRequest>) -> RpcResult<PromoteResponse> {
         let promotion = backup::cluster::promote(self.admin.gateway()?, request.into_inner().allows_loss);
-        let Promotion { state, lost_transactions } = promotion.await.map_err(retry_status)?;
+        let response = promotion.await.map_err(retry_status)?;
         let left_out_databases = self.admin.sql_node()?.drop_branches_without_source().await.map_err(retry_status)?;
-        Ok(Response::new(PromoteResponse { state: Some(state), left_out_databases, lost_transactions }))
+        Ok(Response::new(PromoteResponse { left_out_databases, ..response }))
     }
 
     type RestoreDatabaseStream = super::call_streams::ResponseStream<proto::wire::RestoreDatabaseResponse>;

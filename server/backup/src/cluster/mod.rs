@@ -52,7 +52,7 @@ pub use self::{
     schedule::{
         BackupTerm, ScheduleClaim, backup_schedule, check_backup_schedule, claim_backup_schedule, set_backup_schedule,
     },
-    standby::{Promotion, apply_log_step, promote, set_standby_error, standby_state},
+    standby::{apply_log_step, promote, set_standby_error, standby_state},
 };
 
 /// How long a node keeps the snapshot of a backup open without a renewal. Long enough for several failovers.

@@ -34,7 +34,7 @@ use gateway::{
 use kv::{CommitOptions, CommitTsFloor, Txn};
 use proto::{
     Timestamp,
-    wire::{GetStandbyResponse, LoggedChange, Mutation, MutationKind, StandbyState},
+    wire::{GetStandbyResponse, LoggedChange, Mutation, MutationKind, PromoteResponse, StandbyState},
 };
 
 use super::{
@@ -186,15 +186,6 @@ pub fn set_standby_error(gateway: &Gateway, error: String) -> BoxFuture<'_, SqlR
     })
 }
 
-/// The outcome of [`promote`].
-#[derive(Debug)]
-pub struct Promotion {
-    /// The standby's last state.
-    pub state: StandbyState,
-    /// Describes each transaction that the source had prepared then, and that nobody has rolled back here since.
-    pub lost_transactions: Vec<String>,
-}
-
 /// Returns the locks with which the source's transaction `record` can be prepared here, or `None` if it is lost.
 fn adoptable_locks<'a>(record: &'a PreparedRecord, cluster: &CatalogSnapshot) -> Option<&'a StoredLocks> {
     cluster.database_by_id(record.database).filter(|database| !database.lacks_source())?;
@@ -253,11 +244,12 @@ fn check_nothing_is_lost(cluster: &CatalogSnapshot, lost_transactions: &[String]
     ))
 }
 
-/// Makes the standby writable, unless it is already. The prepared transactions of its source become its own.
+/// Makes the standby writable, unless it is already. The prepared transactions of its source become its own. The
+/// response has no `left_out_databases` yet.
 ///
 /// Fails with 55000 if the cluster has never been a standby, or if it lacks a branch or the locks of a prepared
 /// transaction of its source and `allows_loss` is not set. Fails with 40001 if a step has committed meanwhile.
-pub fn promote(gateway: &Gateway, allows_loss: bool) -> BoxFuture<'_, SqlResult<Promotion>> {
+pub fn promote(gateway: &Gateway, allows_loss: bool) -> BoxFuture<'_, SqlResult<PromoteResponse>> {
     Box::pin(async move {
         let txn = gateway.client().begin().await?;
         let state = require_state(&txn).await?;
@@ -268,7 +260,7 @@ pub fn promote(gateway: &Gateway, allows_loss: bool) -> BoxFuture<'_, SqlResult<
             // The node that has committed the promotion may have failed before it was published.
             let version = store::version(&txn).await?;
             gateway.publish(version.into()).await?;
-            return Ok(Promotion { state, lost_transactions });
+            return Ok(PromoteResponse { state: Some(state), lost_transactions, ..Default::default() });
         }
         if !allows_loss && !state.is_promoting {
             check_nothing_is_lost(&cluster, &lost_transactions)?;
@@ -289,6 +281,6 @@ pub fn promote(gateway: &Gateway, allows_loss: bool) -> BoxFuture<'_, SqlResult<
         tracing::warn!(position = state.position, "this standby is promoted");
 
         gateway.publish(version).await?;
-        Ok(Promotion { state, lost_transactions })
+        Ok(PromoteResponse { state: Some(state), lost_transactions, ..Default::default() })
     })
 }
