@@ -240,14 +240,9 @@ fn has_own_checksum(bytes: &[u8]) -> bool {
     parts.is_some_and(|(sha256, manifest)| hex::encode(Sha256::digest(manifest)) == sha256)
 }
 
-/// Decodes a location's reservation, which has no data and so no cluster version. Fails on an unknown format or a
-/// wrong checksum.
-pub(crate) fn decode_reservation(bytes: &[u8]) -> anyhow::Result<LocationReservation> {
-    verify(parse(bytes)?)
-}
-
-/// Decodes a standby's marker. Fails like [`decode_reservation`].
-pub(crate) fn decode_standby_marker(bytes: &[u8]) -> anyhow::Result<StandbyMarker> {
+/// Decodes a location's reservation or a standby's marker, which have no data and so no cluster version. Fails on an
+/// unknown format or a wrong checksum.
+pub(crate) fn decode_unversioned<M: Serialize + DeserializeOwned>(bytes: &[u8]) -> anyhow::Result<M> {
     verify(parse(bytes)?)
 }
 
@@ -333,6 +328,12 @@ pub fn time_text(ts: Timestamp, history: &ClockHistory) -> String {
     let unix_ms = history.unix_ms(ts);
     let time = unix_time_text(unix_ms);
     if history.timestamp_at(unix_ms).is_ok() { time } else { format!("{time} ({ts})") }
+}
+
+/// Describes a gap in the change log.
+pub(crate) fn gap_text(gap: Span, history: &ClockHistory) -> String {
+    let [since, until] = [gap.since, gap.until].map(|ts| time_text(ts, history));
+    format!("the change log has a gap from {since} to {until}; {} is missing", segment_path(gap))
 }
 
 /// Formats milliseconds since 1970 as a time in UTC.

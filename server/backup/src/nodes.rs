@@ -106,19 +106,19 @@ impl Nodes {
         Ok(self.call_with_retry(None, async |node| backup_client(node).get_backup_schedule(request).await).await?.state)
     }
 
+    async fn cluster_status(&self) -> anyhow::Result<ClusterStatusResponse> {
+        let request = proto::wire::ClusterStatusRequest {};
+        self.call_with_retry(None, async |node| AdminClient::new(node).cluster_status(request).await).await
+    }
+
     /// Asks PD for the active cluster version.
     pub async fn cluster_version(&self) -> anyhow::Result<u32> {
-        let request = proto::wire::ClusterStatusRequest {};
-        let status =
-            self.call_with_retry(None, async |node| AdminClient::new(node).cluster_status(request).await).await?;
-        Ok(status.version.unwrap_or_default().active)
+        Ok(self.cluster_status().await?.version.unwrap_or_default().active)
     }
 
     /// Asks PD for the last timestamp that it has issued, and for the clock history.
     pub async fn cluster_time(&self) -> anyhow::Result<(Timestamp, ClockHistory)> {
-        let request = proto::wire::ClusterStatusRequest {};
-        let status =
-            self.call_with_retry(None, async |node| AdminClient::new(node).cluster_status(request).await).await?;
+        let status = self.cluster_status().await?;
         Ok((Timestamp(status.last_timestamp), status.clock_history.unwrap_or_default().into()))
     }
 

@@ -122,12 +122,7 @@ impl Inventory {
         let chosen = timeline::segments_to_restore(&self.segments, &self.backups, Span { since: backup, until: ts });
         let reason = |shortfall| match shortfall {
             CoverageError::End(end) => format!("no change log follows {}", self.text(end)),
-            CoverageError::Gap(gap) => format!(
-                "the change log has a gap from {} to {}; {} is missing",
-                self.text(gap.since),
-                self.text(gap.until),
-                format::segment_path(gap)
-            ),
+            CoverageError::Gap(gap) => format::gap_text(gap, &self.clock_history),
         };
         chosen.map_err(|shortfall| self.refusal(ts, &reason(shortfall)))
     }

@@ -23,7 +23,6 @@ use kv::{Clock, Instant, MonotonicClock};
 use platform::{channels::reason, clock::SystemClock, key_source::KeySource};
 use proto::{
     KeyRange, Timestamp,
-    clock_history::ClockHistory,
     wire::{
         ApplyLogRequest, Done, GetStandbyRequest, GetStandbyResponse, SetStandbyErrorRequest, StandbyState,
         apply_log_request::{Changes, Header, Part},
@@ -328,7 +327,7 @@ impl<'a> LogApplier<'a> {
         let position = Timestamp(self.state.position);
         let mut spans = match next_segments(&segments, position) {
             Ok(spans) => spans,
-            Err(gap) => return Err(self.gap_error(gap).await),
+            Err(gap) => bail!(format::gap_text(gap, &self.storage.clock_history().await.unwrap_or_default())),
         };
         spans.truncate(if position < self.single_steps_until { 1 } else { STEP_SEGMENTS });
 
@@ -351,16 +350,6 @@ impl<'a> LogApplier<'a> {
         apply_step(node, Header { since: position.0, next: Some(next) }, changes).await?;
         self.list_from = Timestamp(last.since);
         Ok(Progress::Step)
-    }
-
-    async fn gap_error(&self, gap: Span) -> anyhow::Error {
-        let history: ClockHistory = self.storage.clock_history().await.unwrap_or_default();
-        anyhow!(
-            "the change log has a gap from {} to {}; {} is missing",
-            format::time_text(gap.since, &history),
-            format::time_text(gap.until, &history),
-            format::segment_path(gap)
-        )
     }
 
     /// Reads the manifests of as many of the first `spans` as make a step.

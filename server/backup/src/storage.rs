@@ -92,8 +92,9 @@ impl Storage {
 
     /// Returns the cluster whose schedule writes here. The log tells that too, so the reservation may be lost.
     async fn owner(&self) -> anyhow::Result<Option<u64>> {
-        if let Ok(reservation) = self.get(RESERVATION).await.and_then(|file| format::decode_reservation(&file)) {
-            return Ok(Some(reservation.cluster));
+        let reservation = self.get(RESERVATION).await.and_then(|file| format::decode_unversioned(&file));
+        if let Ok(LocationReservation { cluster, .. }) = reservation {
+            return Ok(Some(cluster));
         }
         Ok(self.newest_segment().await?.map(|segment| segment.cluster))
     }
@@ -295,7 +296,7 @@ impl Storage {
     pub(crate) async fn standby_marker(&self, path: &str) -> anyhow::Result<StandbyMarker> {
         match format::standby_marker_in_name(path) {
             Some(marker) => Ok(marker),
-            None => format::decode_standby_marker(&self.get(path).await?).with_context(|| path.to_owned()),
+            None => format::decode_unversioned(&self.get(path).await?).with_context(|| path.to_owned()),
         }
     }
 

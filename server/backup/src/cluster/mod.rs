@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::SqlResult,
     garbage,
     store::{self, dropped},
 };
@@ -42,7 +42,7 @@ use proto::{
     },
 };
 
-use self::snapshot::Snapshot;
+use self::{restore::wrong_state_error, snapshot::Snapshot};
 
 pub use self::{
     change_log::ChangeLog,
@@ -133,7 +133,7 @@ fn check_has_all_databases(catalog: &SortedRun) -> SqlResult<()> {
     }
 
     let message = format!("the backup would lack these branches, which are not filled yet: {}", names.join(", "));
-    Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+    Err(wrong_state_error(&message)
         .with_detail("They were made before the upgrade from release 0.2 was finalized.")
         .with_hint("Drop them, or wait for their jobs in flaredb.jobs, which begin after flaredb.branch_fill_delay."))
 }
@@ -179,8 +179,9 @@ pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
 pub fn renew_backup(gateway: &Gateway, ts: Timestamp) -> BoxFuture<'_, SqlResult<()>> {
     Box::pin(async move {
         if ts < gateway.client().timeline_start().await? {
-            let message = "the backup was interrupted by an unsafe recovery, and its snapshot is gone";
-            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            return Err(wrong_state_error(
+                "the backup was interrupted by an unsafe recovery, and its snapshot is gone",
+            ));
         }
         pin_snapshot(gateway, ts);
         keep_sources_of_branches(gateway, ts).await

@@ -27,6 +27,8 @@ use proto::{
     wire::{BackupSchedule, BackupScheduleState},
 };
 
+use super::restore::wrong_state_error;
+
 /// The maximum number of attempts at a change of the record. Its writers are an operator and one or two nodes.
 const ATTEMPTS: usize = 50;
 /// The bounds of `BackupSchedule.log_interval_ms`. Each interval costs two files and a write of PD.
@@ -66,8 +68,7 @@ pub fn check_backup_schedule<'a>(gateway: &'a Gateway, schedule: &'a BackupSched
         // A node of release 0.2 would drop the interval from the record.
         let has_own_interval = verify_interval_ms(schedule) != verify_interval_ms(&BackupSchedule::default());
         if has_own_interval && !gateway.config().pd.cluster_version().await?.allows(Feature::ClusterSettings) {
-            let message = "--verify-every needs a finalized upgrade";
-            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            return Err(wrong_state_error("--verify-every needs a finalized upgrade"));
         }
 
         gateway.check_not_standby("a backup schedule")?;
@@ -151,8 +152,7 @@ pub struct BackupTerm {
 }
 
 fn superseded_error() -> SqlError {
-    let message = "the backup schedule was changed, or another node has taken it over";
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+    wrong_state_error("the backup schedule was changed, or another node has taken it over")
 }
 
 impl BackupTerm {
@@ -235,7 +235,7 @@ impl BackupTerm {
         if now <= saved_until {
             let ahead_ms = saved_until.physical_ms() - now.physical_ms();
             let message = format!("the location's files are {ahead_ms} ms ahead of the cluster's clock");
-            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            return Err(wrong_state_error(&message));
         }
 
         // Protect the changes from garbage collection before the state says that the log continues here.
