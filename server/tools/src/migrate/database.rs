@@ -11,7 +11,7 @@ use super::{
     schema,
     servers::{ClusterConnection, SourceDatabase, TargetDatabase},
     setting_changes::{MissingRoles, SettingChanges},
-    state::{Phase, State},
+    state::{Phase, SETTING, State},
     subscription::Subscription,
 };
 
@@ -77,7 +77,7 @@ impl DatabasePair {
 
         let mut statements = schema::schema_statements(source, &target, dump).await?;
         statements.extend(schema::read_post_data(source).await?.removals);
-        schema::commit_with_state(&target, &statements, &state, options.skip_refused).await?;
+        schema::commit(&target, &statements, &state, SETTING, options.skip_refused).await?;
         source.lock(&state.name).await?;
         Ok(DatabaseMigration { pair: self, target, state })
     }
@@ -135,7 +135,7 @@ impl DatabaseMigration<'_> {
             statements.extend(self.pair.pg_dump(options).await?.replication_objects(source).await?);
         }
         let state = State { phase: Phase::Complete, ..self.state.clone() };
-        schema::commit_with_state(&self.target, &statements, &state, options.skip_refused).await?;
+        schema::commit(&self.target, &statements, &state, SETTING, options.skip_refused).await?;
 
         for remark in report::lasting_remarks(self.pair, options).await? {
             println!("Warning: {remark}");

@@ -21,7 +21,7 @@ use super::{
     fence::Fence,
     report, schema,
     servers::{POLL_PAUSE, SourceDatabase, TargetDatabase, query_texts},
-    state::{Phase, State},
+    state::{Phase, SETTING, State},
     subscription::{Status, Subscription, WalPositions},
     tables::{self, Table},
 };
@@ -161,7 +161,7 @@ impl<'a> MigrationFollower<'a> {
         if options.accept_schema_change {
             state.schema = pg_dump.schema(source).await?.fingerprint();
             // The user may also have added what the target must lack until the cut-over.
-            schema::commit_with_state(target, &schema::read_post_data(source).await?.removals, &state, true).await?;
+            schema::commit(target, &schema::read_post_data(source).await?.removals, &state, SETTING, true).await?;
         }
 
         let now = SystemClock.now();
@@ -289,7 +289,7 @@ impl<'a> MigrationFollower<'a> {
                 self.check_schema().await?;
                 let additions = schema::read_post_data(self.source).await?.additions;
                 let verified = State { phase: Phase::Verified, ..self.state.clone() };
-                return schema::commit_with_state(self.target, &additions, &verified, may_skip).await;
+                return schema::commit(self.target, &additions, &verified, SETTING, may_skip).await;
             }
 
             println!("The source was written again, so the cut-over starts anew.");

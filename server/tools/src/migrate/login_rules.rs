@@ -36,48 +36,43 @@ fn word_list(words: Vec<&str>) -> String {
     Vec::from_iter(words.into_iter().map(quoted)).join(",")
 }
 
-/// The login rules and user maps of the source.
-#[derive(Default)]
-pub(super) struct LoginRules {
-    /// The statements that set them. There are none for the default rule.
-    pub statements: Vec<Statement>,
-    /// Why they cannot be copied.
-    pub refusals: Vec<String>,
-}
-
-impl LoginRules {
-    pub async fn read(source: &SourceDatabase) -> anyhow::Result<LoginRules> {
-        let mut lines = Vec::new();
-        for row in source.client.query(RULES, &[]).await? {
-            let mut fields = vec![row.try_get(0)?, word_list(row.try_get(1)?), word_list(row.try_get(2)?)];
-            fields.extend([row.try_get::<_, String>(3)?, row.try_get(4)?]);
-            for option in row.try_get::<_, Vec<&str>>(5)? {
-                let (name, value) = option.split_once('=').unwrap_or((option, ""));
-                fields.push(format!("{name}={}", quoted(value)));
-            }
-            lines.push(fields.join(" "));
-        }
-
-        let rules = lines.join("\n");
-        if DEFAULTS.contains(&rules.as_str()) {
-            return Ok(LoginRules::default());
-        }
-
-        let reasons = query_texts(&source.client, AMBIGUITIES).await?;
-        if !reasons.is_empty() {
-            let refusal = format!("ALTER SYSTEM SET hba\n    Set the rules yourself: {}.", reasons.join(", "));
-            return Ok(LoginRules { statements: Vec::new(), refusals: vec![refusal] });
-        }
-
-        let mut statements = Vec::new();
-        if rules.contains(" map=") {
-            let mut maps = Vec::new();
-            for row in source.client.query(USER_MAPS, &[]).await? {
-                maps.push([row.try_get(0)?, row.try_get(1)?, row.try_get(2)?].map(quoted).join(" "));
-            }
-            statements.push(assignment("SYSTEM", "ident", &maps.join("\n")));
-        }
-        statements.push(assignment("SYSTEM", "hba", &rules));
-        Ok(LoginRules { statements, refusals: Vec::new() })
+/// Returns the statements that set the login rules and user maps of the source, and the reasons why they cannot be
+/// copied. There are neither for the default rule, nor for PostgreSQL.
+pub(super) async fn read(source: &SourceDatabase) -> anyhow::Result<(Vec<Statement>, Vec<String>)> {
+    if !source.is_flaredb {
+        return Ok(Default::default());
     }
+
+    let mut lines = Vec::new();
+    for row in source.client.query(RULES, &[]).await? {
+        let mut fields = vec![row.try_get(0)?, word_list(row.try_get(1)?), word_list(row.try_get(2)?)];
+        fields.extend([row.try_get::<_, String>(3)?, row.try_get(4)?]);
+        for option in row.try_get::<_, Vec<&str>>(5)? {
+            let (name, value) = option.split_once('=').unwrap_or((option, ""));
+            fields.push(format!("{name}={}", quoted(value)));
+        }
+        lines.push(fields.join(" "));
+    }
+
+    let rules = lines.join("\n");
+    if DEFAULTS.contains(&rules.as_str()) {
+        return Ok(Default::default());
+    }
+
+    let reasons = query_texts(&source.client, AMBIGUITIES).await?;
+    if !reasons.is_empty() {
+        let refusal = format!("ALTER SYSTEM SET hba\n    Set the rules yourself: {}.", reasons.join(", "));
+        return Ok((Vec::new(), vec![refusal]));
+    }
+
+    let mut statements = Vec::new();
+    if rules.contains(" map=") {
+        let mut maps = Vec::new();
+        for row in source.client.query(USER_MAPS, &[]).await? {
+            maps.push([row.try_get(0)?, row.try_get(1)?, row.try_get(2)?].map(quoted).join(" "));
+        }
+        statements.push(assignment("SYSTEM", "ident", &maps.join("\n")));
+    }
+    statements.push(assignment("SYSTEM", "hba", &rules));
+    Ok((statements, Vec::new()))
 }

@@ -282,21 +282,13 @@ pub(super) async fn try_statements(target: &TargetDatabase, statements: &[Statem
     Ok(diagnostics)
 }
 
-/// Runs `statements` and stores `state`, in one transaction. Fails if a statement is refused, unless `may_skip` is set.
-pub(super) async fn commit_with_state(
-    target: &TargetDatabase,
-    statements: &[Statement],
-    state: &State,
-    may_skip: bool,
-) -> anyhow::Result<()> {
-    commit(target, statements, &state.statement(target, SETTING), may_skip).await
-}
-
-/// Like [`commit_with_state`]. `marker` is the statement that stores the state.
+/// Runs `statements` and stores `state` in `setting`, in one transaction. Fails if a statement is refused, unless
+/// `may_skip` is set.
 pub(super) async fn commit(
     target: &TargetDatabase,
     statements: &[Statement],
-    marker: &str,
+    state: &State,
+    setting: &str,
     may_skip: bool,
 ) -> anyhow::Result<()> {
     target.client.batch_execute("BEGIN").await?;
@@ -306,7 +298,7 @@ pub(super) async fn commit(
         bail!("FlareDB refuses these statements; --skip-refused leaves them out:\n  {}", refusals.join("\n  "));
     }
 
-    target.client.batch_execute(marker).await?;
+    target.client.batch_execute(&state.statement(target, setting)).await?;
     target.client.batch_execute("COMMIT").await.context("committing the schema")
 }
 

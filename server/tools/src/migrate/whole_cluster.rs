@@ -9,7 +9,7 @@ use postgres_protocol::escape::escape_identifier;
 use super::{
     MigrateOptions,
     database::DatabasePair,
-    login_rules::LoginRules,
+    login_rules,
     namespaces::{self, KvService},
     report::AssessmentReport,
     schema::{self, PasswordTransfer},
@@ -136,20 +136,16 @@ impl<'a> WholeCluster<'a> {
         settings.apply(&self.target).await
     }
 
-    async fn login_rules(&self) -> anyhow::Result<LoginRules> {
-        if self.source.is_flaredb { LoginRules::read(self.source).await } else { Ok(LoginRules::default()) }
-    }
-
     /// Tries all statements in a transaction that is rolled back.
     pub async fn assess(&self, options: &MigrateOptions) -> anyhow::Result<AssessmentReport> {
         let (mut statements, mut remarks) = self.first_statements().await?;
-        let rules = self.login_rules().await?;
-        statements.extend(rules.statements);
+        let (rules, refusals) = login_rules::read(self.source).await?;
+        statements.extend(rules);
 
         self.target.client.batch_execute("BEGIN").await?;
         let mut diagnostics = schema::try_statements(&self.target, &statements).await?;
         self.target.client.batch_execute("ROLLBACK").await?;
-        diagnostics.refusals.extend(rules.refusals);
+        diagnostics.refusals.extend(refusals);
 
         let mut blockers = Vec::new();
         if PasswordTransfer::between(self.source, &self.target.client).await? == PasswordTransfer::Unused {
@@ -186,8 +182,7 @@ impl<'a> WholeCluster<'a> {
         println!("Loading the roles and the settings.");
         let (statements, _) = self.first_statements().await?;
         let state = State::new(&self.source.system_id, "-".to_owned());
-        let marker = state.statement(&self.target, CLUSTER_SETTING);
-        schema::commit(&self.target, &statements, &marker, options.skip_refused).await?;
+        schema::commit(&self.target, &statements, &state, CLUSTER_SETTING, options.skip_refused).await?;
         self.state = Some(state);
         Ok(())
     }
@@ -217,16 +212,16 @@ impl<'a> WholeCluster<'a> {
     }
 
     async fn store_state(&self, state: &State) -> anyhow::Result<()> {
-        schema::commit(&self.target, &[], &state.statement(&self.target, CLUSTER_SETTING), false).await
+        schema::commit(&self.target, &[], state, CLUSTER_SETTING, false).await
     }
 
     /// Sets the login rules.
     pub async fn finish(&self, options: &MigrateOptions) -> anyhow::Result<()> {
         let Some(state) = self.unfinished() else { return Ok(()) };
-        let rules = self.login_rules().await?;
-        ensure!(options.skip_refused || rules.refusals.is_empty(), "{}", rules.refusals.concat());
+        let (rules, refusals) = login_rules::read(self.source).await?;
+        ensure!(options.skip_refused || refusals.is_empty(), "{}", refusals.concat());
 
-        let marker = State { phase: Phase::Complete, ..state.clone() }.statement(&self.target, CLUSTER_SETTING);
-        schema::commit(&self.target, &rules.statements, &marker, options.skip_refused).await
+        let state = State { phase: Phase::Complete, ..state.clone() };
+        schema::commit(&self.target, &rules, &state, CLUSTER_SETTING, options.skip_refused).await
     }
 }
