@@ -123,8 +123,6 @@ enum TransactionPhase {
     Deciding,
     /// The server confirmed the commit.
     Committed,
-    /// The workload rolled the transaction back on purpose.
-    GivenUp,
 }
 
 /// One transaction in progress, with the writes and reads that it has recorded for the history so far.
@@ -176,7 +174,6 @@ impl<'a> TransactionAttempt<'a> {
     }
 
     pub(super) async fn rollback(&mut self) -> Result<(), Error> {
-        self.phase = TransactionPhase::GivenUp;
         self.session.batch_execute("ROLLBACK").await
     }
 
@@ -188,7 +185,7 @@ impl<'a> TransactionAttempt<'a> {
         };
         match self.phase {
             TransactionPhase::Committed => Outcome::Ok,
-            TransactionPhase::Open | TransactionPhase::GivenUp => Outcome::Fail,
+            TransactionPhase::Open => Outcome::Fail,
             TransactionPhase::Deciding if certain() => Outcome::Fail,
             TransactionPhase::Deciding => Outcome::Unknown,
         }
