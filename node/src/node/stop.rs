@@ -12,13 +12,8 @@ impl Node {
     /// [`crate::admission`] has ended it.
     pub async fn must_end(&self) -> String {
         let mut end = self.stop_reason.subscribe();
-        loop {
-            if let Some(reason) = end.borrow_and_update().clone() {
-                return reason;
-            }
-            // This cannot fail, because the node owns the sender.
-            let _ = end.changed().await;
-        }
+        let reason = end.wait_for(Option::is_some).await.expect("the node owns the sender");
+        reason.clone().unwrap_or_default()
     }
 
     /// Transfers the leadership of all this store's regions to other stores. Waits up to `limit` for that to finish.
