@@ -114,27 +114,17 @@ impl Session {
     }
 }
 
-/// The progress of a transaction, which determines its outcome after an error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TransactionPhase {
-    /// Neither COMMIT nor an autocommit statement has been sent yet, so the transaction cannot have committed.
-    Open,
-    /// A COMMIT or an autocommit statement was sent, and has not succeeded yet.
-    Deciding,
-    /// The server confirmed the commit.
-    Committed,
-}
-
 /// One transaction in progress, with the writes and reads that it has recorded for the history so far.
 pub(super) struct TransactionAttempt<'a> {
     session: &'a Session,
-    phase: TransactionPhase,
+    /// `Fail` until a COMMIT or an autocommit statement is sent, and then `Unknown` until the server confirms it.
+    known_outcome: Outcome,
     pub(super) operations: Vec<Operation>,
 }
 
 impl<'a> TransactionAttempt<'a> {
     pub(super) fn new(session: &'a Session) -> TransactionAttempt<'a> {
-        TransactionAttempt { session, phase: TransactionPhase::Open, operations: Vec::new() }
+        TransactionAttempt { session, known_outcome: Outcome::Fail, operations: Vec::new() }
     }
 
     /// Begins a transaction block at the session's isolation level.
@@ -155,9 +145,9 @@ impl<'a> TransactionAttempt<'a> {
 
     /// Runs a statement in autocommit mode, as the whole transaction.
     pub(super) async fn run_autocommit(&mut self, sql: &'static str, values: Values<'_>) -> Result<Vec<Row>, Error> {
-        self.phase = TransactionPhase::Deciding;
+        self.known_outcome = Outcome::Unknown;
         let rows = self.session.query(sql, values).await?;
-        self.phase = TransactionPhase::Committed;
+        self.known_outcome = Outcome::Ok;
         Ok(rows)
     }
 
@@ -167,9 +157,9 @@ impl<'a> TransactionAttempt<'a> {
     }
 
     pub(super) async fn commit(&mut self) -> Result<(), Error> {
-        self.phase = TransactionPhase::Deciding;
+        self.known_outcome = Outcome::Unknown;
         self.session.batch_execute("COMMIT").await?;
-        self.phase = TransactionPhase::Committed;
+        self.known_outcome = Outcome::Ok;
         Ok(())
     }
 
@@ -183,11 +173,9 @@ impl<'a> TransactionAttempt<'a> {
             let code = error.and_then(Error::code).map_or("", |code| code.code());
             CERTAIN.iter().any(|beginning| code.starts_with(beginning))
         };
-        match self.phase {
-            TransactionPhase::Committed => Outcome::Ok,
-            TransactionPhase::Open => Outcome::Fail,
-            TransactionPhase::Deciding if certain() => Outcome::Fail,
-            TransactionPhase::Deciding => Outcome::Unknown,
+        match self.known_outcome {
+            Outcome::Unknown if certain() => Outcome::Fail,
+            known => known,
         }
     }
 }
