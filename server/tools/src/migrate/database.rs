@@ -56,7 +56,7 @@ impl DatabasePair {
     /// Returns the migration that an earlier run has begun.
     pub async fn resume(&self) -> anyhow::Result<Option<DatabaseMigration<'_>>> {
         let Some(target) = self.cluster.open_existing().await? else { return Ok(None) };
-        let Some(state) = State::read(&target).await? else { return Ok(None) };
+        let Some(state) = State::read(&target, SETTING).await? else { return Ok(None) };
         ensure!(
             state.source == self.source.id,
             "the database \"{}\" was migrated from another source",

@@ -305,7 +305,7 @@ impl<'a> MigrationFollower<'a> {
     /// pile up. What fails here is left to the next run.
     async fn withdraw(&self) {
         // The commit of the last step may have succeeded.
-        if State::read(self.target).await.is_ok_and(|stored| stored.as_ref() == Some(&self.state)) {
+        if State::read(self.target, SETTING).await.is_ok_and(|stored| stored.as_ref() == Some(&self.state)) {
             if let Err(error) = self.fence.lift().await {
                 println!("Warning: the source may still be read-only: {error:#}");
             }

@@ -20,7 +20,7 @@ use super::{
     servers::{SourceDatabase, TargetDatabase, digest, query_texts},
     setting_changes::{MissingRoles, SettingChanges},
     settings::{self, Inherited},
-    state::{NAME_PREFIX, State},
+    state::{NAME_PREFIX, SETTING, State},
     stored_settings::Values,
     tables::{self, IS_USER_RELATION, Table},
     whole_cluster,
@@ -163,7 +163,7 @@ impl AssessmentReport {
     ) -> anyhow::Result<Option<Locale>> {
         let Some(target) = pair.cluster.open_existing().await? else { return Ok(None) };
         let database = &target.database;
-        if State::read(&target).await?.is_none() && !schema::is_empty(&target).await? {
+        if State::read(&target, SETTING).await?.is_none() && !schema::is_empty(&target).await? {
             self.blockers.push(format!("The cluster's database \"{database}\" is not empty. Name another in --to."));
         }
 

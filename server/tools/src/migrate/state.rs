@@ -98,13 +98,8 @@ impl State {
         is_plain.then(|| State { phase, name: name.to_owned(), source: source.to_owned(), schema: schema.to_owned() })
     }
 
-    /// Returns the state of the migration into `target`, or `None` if none has begun.
-    pub async fn read(target: &TargetDatabase) -> anyhow::Result<Option<State>> {
-        State::read_from(target, SETTING).await
-    }
-
-    /// Returns the state in the setting `name` of `target`.
-    pub async fn read_from(target: &TargetDatabase, name: &str) -> anyhow::Result<Option<State>> {
+    /// Returns the state in the setting `name` of `target`, or `None` if no migration has begun.
+    pub async fn read(target: &TargetDatabase, name: &str) -> anyhow::Result<Option<State>> {
         let query = "SELECT setconfig FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase
                      WHERE datname = current_database() AND setrole = 0";
         let Some(row) = target.client.query_opt(query, &[]).await? else { return Ok(None) };

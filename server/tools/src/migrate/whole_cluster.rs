@@ -87,7 +87,7 @@ impl<'a> WholeCluster<'a> {
     pub async fn open(pairs: &'a [DatabasePair], options: &MigrateOptions) -> anyhow::Result<Self> {
         let DatabasePair { source, cluster } = &pairs[0];
         let target = cluster.open_for_whole_cluster().await?;
-        let state = State::read_from(&target, CLUSTER_SETTING).await?;
+        let state = State::read(&target, CLUSTER_SETTING).await?;
         let is_same = state.as_ref().is_none_or(|state| state.source == source.system_id);
         ensure!(is_same, "the cluster was migrated from another source");
 
