@@ -69,14 +69,8 @@ pub struct Allowances {
     pub loss: bool,
 }
 
-/// How long a log applier runs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Goal {
-    Promotion,
-    EndOfLog,
-}
-
 /// The outcome of one round of the log applier.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
     /// A step was applied.
     Step,
@@ -180,13 +174,13 @@ impl<'a> LogApplier<'a> {
             None => self.restore(Some(Timestamp(standby.unfinished_restore_ts)).filter(|ts| ts.0 != 0)).await?,
         }
 
-        self.run(Goal::Promotion).await?;
+        self.run(Progress::Promotion).await?;
         Ok(self.state)
     }
 
     /// Applies the rest of the log to a standby. Fails like [`Self::follow`], and if the location cannot be read.
     pub(crate) async fn catch_up(&mut self) -> anyhow::Result<()> {
-        self.run(Goal::EndOfLog).await
+        self.run(Progress::EndOfLog).await
     }
 
     /// Returns a state that tells a promotion where the rest of the log is.
@@ -244,7 +238,7 @@ impl<'a> LogApplier<'a> {
         Ok(())
     }
 
-    async fn run(&mut self, goal: Goal) -> anyhow::Result<()> {
+    async fn run(&mut self, goal: Progress) -> anyhow::Result<()> {
         let mut failures = 0;
         let mut last_warning = String::new();
         loop {
@@ -257,7 +251,7 @@ impl<'a> LogApplier<'a> {
 
             let error = match outcome {
                 Ok(Progress::Step) => continue,
-                Ok(Progress::EndOfLog) if goal == Goal::EndOfLog => return Ok(()),
+                Ok(Progress::EndOfLog) if goal == Progress::EndOfLog => return Ok(()),
                 Ok(Progress::EndOfLog) => {
                     SystemClock.sleep(POLL_INTERVAL).await;
                     continue;
@@ -274,7 +268,7 @@ impl<'a> LogApplier<'a> {
             if !is_outage {
                 self.single_steps_until = self.log_end;
             }
-            if !is_outage || goal == Goal::EndOfLog {
+            if !is_outage || goal == Progress::EndOfLog {
                 failures += 1;
             }
             if failures >= ATTEMPTS {

@@ -14,10 +14,10 @@ use catalog::{
 };
 use futures::future::BoxFuture;
 use gateway::Gateway;
-use kv::{CommitOptions, CommitTsFloor, ScanOptions, Txn};
+use kv::{CommitOptions, CommitTsFloor, Txn};
 use proto::ClusterId;
 
-use super::{job_pause::pause_jobs, schedule};
+use super::{job_pause::pause_jobs, read_rows, schedule};
 
 /// Removes the backup schedule and the replication slots, disables subscriptions, and pauses cron jobs and row-level
 /// TTL, unless the fork `cluster` has done so before. Returns once this gateway's catalog shows that. After an error,
@@ -62,13 +62,7 @@ async fn detach(gateway: &Gateway, txn: &Txn, cluster: ClusterId) -> SqlResult<u
 /// Deletes the replication slots, whose consumers read from the original. The slots' maintenance then removes their
 /// service safe points.
 async fn delete_slots(txn: &Txn) -> SqlResult<()> {
-    let mut keys = Vec::new();
-    let mut scan = txn.scan(ScanOptions { range: store::rows_of(REPLICATION_SLOTS), ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        keys.extend(page.rows.into_iter().map(|(key, _)| key));
-    }
-
-    for key in keys {
+    for (key, _) in read_rows(txn, [store::rows_of(REPLICATION_SLOTS)]).await? {
         txn.delete(key)?;
     }
     Ok(())

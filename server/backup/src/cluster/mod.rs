@@ -92,8 +92,12 @@ pub fn catalog_ranges() -> impl Iterator<Item = KeyRange> {
 }
 
 async fn catalog_rows(txn: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
+    read_rows(txn, catalog_ranges()).await
+}
+
+async fn read_rows(txn: &Txn, ranges: impl IntoIterator<Item = KeyRange>) -> SqlResult<Vec<(Bytes, Bytes)>> {
     let mut rows = Vec::new();
-    for range in catalog_ranges() {
+    for range in ranges {
         let mut scan = txn.scan(ScanOptions { range, ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             rows.extend(page.rows);

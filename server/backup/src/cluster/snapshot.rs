@@ -41,11 +41,8 @@ impl Snapshot {
     pub(super) async fn open(client: &Client, ts: Timestamp) -> SqlResult<Self> {
         let txn = client.begin_at(ts);
         let mut branches = Vec::new();
-        let mut scan = txn.scan(ScanOptions { range: store::rows_of(DATABASES), ..Default::default() });
-        while let Some(page) = scan.next_page().await? {
-            for (_, record) in page.rows {
-                branches.extend(Some(database::decode(&record)?).filter(|database| database.origin.is_some()));
-            }
+        for (_, record) in super::read_rows(&txn, [store::rows_of(DATABASES)]).await? {
+            branches.extend(Some(database::decode(&record)?).filter(|database| database.origin.is_some()));
         }
         Ok(Snapshot { client: client.clone(), txn, branches })
     }
