@@ -16,11 +16,11 @@ struct Arguments {
     /// The most faults in a schedule
     #[arg(long, default_value_t = 1)]
     faults: u8,
-    /// The most steps for another client while the last one could go on
+    /// The most steps that leave the usual order, in which a client goes on until it has to wait
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(..100))]
-    preemptions: u8,
-    /// No bound on preemptions
-    #[arg(long, conflicts_with = "preemptions")]
+    reorderings: u8,
+    /// No bound on reorderings
+    #[arg(long, conflicts_with = "reorderings")]
     every_order: bool,
     /// Plants a bug, such as SkipMaxTs, and explores the scenario that shows it unless another is named
     #[cfg(feature = "planted-bugs")]
@@ -49,8 +49,8 @@ impl Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (plant, only) = arguments.plant_and_scenario();
-    let preemptions = (!arguments.every_order).then_some(arguments.preemptions);
-    let bounds = Bounds { faults: arguments.faults, preemptions };
+    let reorderings = (!arguments.every_order).then_some(arguments.reorderings);
+    let bounds = Bounds { faults: arguments.faults, reorderings };
 
     let mut exit_code = ExitCode::SUCCESS;
     for scenario in SCENARIOS.iter().filter(|scenario| only.is_none_or(|name| name == scenario.name)) {

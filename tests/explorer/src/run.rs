@@ -116,21 +116,25 @@ impl Run {
         step.describe(&self.world.lock(), self.scenario.programs)
     }
 
-    /// Returns the steps that are no faults, each with the client that it serves.
+    /// Returns the steps that are no faults, each with the client that it serves. A client's steps come in their usual
+    /// order: the stores finish their work for it, and then its requests arrive as they were sent.
     pub fn ordinary_steps(&self) -> Vec<(Step, Option<ClientId>)> {
         let world = self.world.lock();
-        let mut steps = Vec::new();
-        let mut has_earlier_entry = [false; 2];
-        for (index, message) in world.messages.iter().enumerate() {
-            // A log commits its entries in order.
-            if let Content::Proposal { region, .. } = message.content
-                && std::mem::replace(&mut has_earlier_entry[region], true)
-            {
-                continue;
+        let mut deliverable = Vec::from_iter(world.messages.iter().enumerate());
+        // A log commits its entries in order.
+        deliverable.retain(|(index, message)| match message.content {
+            Content::Proposal { region, .. } => {
+                !world.messages[..*index].iter().any(|earlier| is_entry_of(earlier, region))
             }
-            steps.push((Step::Deliver(index), Some(message.client)));
-        }
+            _ => true,
+        });
+        deliverable.sort_by_key(|(_, message)| (message.is_abandoned(), message.is_from_client()));
 
+        let mut steps = Vec::from_iter(
+            deliverable
+                .into_iter()
+                .map(|(index, message)| (Step::Deliver(index), (!message.is_abandoned()).then_some(message.client))),
+        );
         if is_grace_period_awaited(&world) {
             steps.push((Step::Wait(LEASE_TIME), None));
         } else if steps.is_empty() {
@@ -144,8 +148,8 @@ impl Run {
         let world = self.world.lock();
         let mut faults = vec![Fault::Delay(LEASE_TIME), Fault::Delay(2 * TIMEOUT)];
         for (index, message) in world.messages.iter().enumerate() {
-            if matches!(&message.content, Content::Request { reply: Some(reply), .. } if !reply.is_canceled()) {
-                faults.push(Fault::LoseReply(index));
+            if matches!(message.content, Content::Request { .. }) && !message.is_abandoned() {
+                faults.extend([Fault::LoseReply(index), Fault::Abandon(index)]);
             }
         }
 
@@ -276,17 +280,10 @@ impl Run {
     fn inject(&mut self, fault: Fault) {
         match fault {
             Fault::LoseReply(index) => {
-                let mut world = self.world.lock();
-                let Message { client, content: Content::Request { request, reply, .. } } = &mut world.messages[index]
-                else {
-                    unreachable!("only a request has a reply to lose")
-                };
-                *reply = None;
-                let input = request.encode_to_vec();
-                let client = *client;
-                world.is_polling[client] = false;
-                world.record_input(Actor::Client(client), input);
+                self.abandon(index);
+                self.deliver(index);
             }
+            Fault::Abandon(index) => self.abandon(index),
             Fault::NewLeader { region, keeps_entries } => self.elect(region, keeps_entries),
             Fault::Delay(time) => self.pass_time(time),
             Fault::Kill(client) => {
@@ -296,6 +293,20 @@ impl Run {
                 world.record_input(Actor::Client(client), "dies");
             }
         }
+    }
+
+    /// Tells the sender of a request that it gets no reply.
+    fn abandon(&self, index: usize) {
+        let mut world = self.world.lock();
+        let Message { client, content: Content::Request { request, reply, .. } } = &mut world.messages[index] else {
+            unreachable!("only a request has a reply to lose")
+        };
+        *reply = None;
+
+        let input = request.encode_to_vec();
+        let client = *client;
+        world.is_polling[client] = false;
+        world.record_input(Actor::Client(client), input);
     }
 
     fn elect(&mut self, region: usize, keeps_entries: bool) {
@@ -407,11 +418,7 @@ fn is_entry_of(message: &Message, region: usize) -> bool {
 }
 
 fn is_sent_by(message: &Message, client: ClientId) -> bool {
-    match message.content {
-        Content::Timestamp { sender, .. } => sender == Actor::Client(client),
-        Content::Request { .. } => message.client == client,
-        Content::Proposal { .. } => false,
-    }
+    message.client == client && message.is_from_client()
 }
 
 /// Returns whether a new leader has a request that waits for a timer within its grace period.

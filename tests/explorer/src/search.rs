@@ -20,14 +20,14 @@ use crate::{
 pub struct Bounds {
     /// The most faults in a schedule.
     pub faults: u8,
-    /// The most steps that serve another client while the last one could go on. `None` allows every order.
-    pub preemptions: Option<u8>,
+    /// The most steps that leave the usual order, in which a client goes on until it has to wait. `None` allows every order.
+    pub reorderings: Option<u8>,
 }
 
 impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.preemptions {
-            Some(preemptions) => write!(f, "faults <= {}, preemptions <= {preemptions}", self.faults),
+        match self.reorderings {
+            Some(reorderings) => write!(f, "faults <= {}, reorderings <= {reorderings}", self.faults),
             None => write!(f, "faults <= {}, every order", self.faults),
         }
     }
@@ -67,7 +67,7 @@ impl fmt::Display for Counterexample {
 struct Prefix {
     steps: Vec<Step>,
     faults: u8,
-    preemptions: u8,
+    reorderings: u8,
     /// The client that the last message has served.
     last_client: Option<ClientId>,
     /// The fingerprint before the last step, which a replay must reach again.
@@ -79,7 +79,7 @@ struct Search {
     bounds: Bounds,
     plant: PlantedSlot,
     unexplored: Vec<Prefix>,
-    /// For each fingerprint, number of faults and last client, the fewest preemptions with which it was reached.
+    /// For each fingerprint, number of faults and last client, the fewest reorderings with which it was reached.
     visited: HashMap<(u64, u8, Option<ClientId>), u8>,
     schedules: u64,
     shortest_violation: Option<(Vec<Step>, String)>,
@@ -150,36 +150,35 @@ impl Search {
         self.shortest_violation.as_ref().is_none_or(|(steps, _)| prefix.steps.len() < steps.len())
     }
 
-    /// Notes the state of `run`. Returns whether it is new, or has more preemptions left than at earlier visits.
+    /// Notes the state of `run`. Returns whether it is new, or has more reorderings left than at earlier visits.
     fn visit(&mut self, run: &Run, prefix: &Prefix) -> bool {
         // Nothing follows the end, so there it does not matter what it has cost.
-        let (last_client, preemptions) =
-            if run.is_over() { (None, 0) } else { (prefix.last_client, prefix.preemptions) };
+        let (last_client, reorderings) =
+            if run.is_over() { (None, 0) } else { (prefix.last_client, prefix.reorderings) };
         let fewest = self.visited.entry((run.fingerprint(), prefix.faults, last_client)).or_insert(u8::MAX);
-        let is_new = preemptions < *fewest;
-        *fewest = preemptions.min(*fewest);
+        let is_new = reorderings < *fewest;
+        *fewest = reorderings.min(*fewest);
         is_new
     }
 
-    /// Returns `prefix` with each next step that the bounds allow. The first needs no preemption.
+    /// Returns `prefix` with each next step that the bounds allow. The first needs no reordering.
     fn extensions(&self, run: &Run, prefix: &Prefix) -> Vec<Prefix> {
         let parent_fingerprint = run.fingerprint();
         let extend = |step| Prefix { steps: [&prefix.steps[..], &[step]].concat(), parent_fingerprint, ..*prefix };
 
         let steps = run.ordinary_steps();
-        let can_go_on = steps.iter().any(|(_, client)| client.is_some() && *client == prefix.last_client);
         let mut extensions = Vec::new();
-        for (step, client) in steps {
-            let Some(max_preemptions) = self.bounds.preemptions else {
+        for (position, (step, client)) in steps.iter().copied().enumerate() {
+            let Some(max_reorderings) = self.bounds.reorderings else {
                 extensions.push(extend(step));
                 continue;
             };
-            let preemptions = prefix.preemptions + u8::from(can_go_on && client != prefix.last_client);
-            if preemptions <= max_preemptions {
-                extensions.push(Prefix { preemptions, last_client: client, ..extend(step) });
+            let reorderings = prefix.reorderings + u8::from(!is_in_order(&steps, position, prefix.last_client));
+            if reorderings <= max_reorderings {
+                extensions.push(Prefix { reorderings, last_client: client, ..extend(step) });
             }
         }
-        extensions.sort_by_key(|extension| extension.preemptions);
+        extensions.sort_by_key(|extension| extension.reorderings);
 
         if prefix.faults < self.bounds.faults {
             let faults = prefix.faults + 1;
@@ -199,6 +198,17 @@ impl Search {
             }
         }
         lines
+    }
+}
+
+/// Returns whether the step at `position` is no reordering: it is the next of `last_client`, or of any client if that
+/// one cannot go on. A step that serves no client is in order only if no client can go on.
+fn is_in_order(steps: &[(Step, Option<ClientId>)], position: usize, last_client: Option<ClientId>) -> bool {
+    let next_of = |client: ClientId| steps.iter().position(|(_, served)| *served == Some(client));
+    match (last_client.and_then(next_of), steps[position].1) {
+        (Some(next), _) => next == position,
+        (None, Some(client)) => next_of(client) == Some(position),
+        (None, None) => steps.iter().all(|(_, served)| served.is_none()),
     }
 }
 

@@ -27,8 +27,10 @@ pub enum Step {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The client gives up on a request, which may arrive at any later time.
+    /// The request arrives, and its reply is lost.
     LoseReply(usize),
+    /// The client gives up on a request, which may arrive at any later time.
+    Abandon(usize),
     /// The other store takes a region over, with or without the entries in flight. Their proposers never learn which.
     NewLeader { region: usize, keeps_entries: bool },
     /// Time passes while the messages stay in flight.
@@ -46,9 +48,8 @@ impl Step {
         match self {
             Step::Deliver(index) => message(index),
             Step::Wait(time) => format!("{time:?} pass"),
-            Step::Fault(Fault::LoseReply(index)) => {
-                format!("FAULT: no reply to \"{}\", which may yet arrive", message(index))
-            }
+            Step::Fault(Fault::LoseReply(index)) => format!("FAULT: {}, and the reply is lost", message(index)),
+            Step::Fault(Fault::Abandon(index)) => format!("FAULT: {} times out on its way", message(index)),
             Step::Fault(Fault::NewLeader { region, keeps_entries }) => {
                 let entries = if keeps_entries { ", which commits the entries in flight" } else { "" };
                 format!("FAULT: region {} gets a new leader{entries}", REGION_NAMES[region])

@@ -50,6 +50,18 @@ pub struct Message {
     pub content: Content,
 }
 
+impl Message {
+    /// Returns whether this is a request for whose reply nobody waits any more.
+    pub fn is_abandoned(&self) -> bool {
+        matches!(&self.content, Content::Request { reply, .. } if reply.as_ref().is_none_or(oneshot::Sender::is_canceled))
+    }
+
+    /// Returns whether the client has sent it, and not a store on its behalf.
+    pub fn is_from_client(&self) -> bool {
+        matches!(self.content, Content::Request { .. } | Content::Timestamp { sender: Actor::Client(_), .. })
+    }
+}
+
 pub enum Content {
     /// A request for a timestamp.
     Timestamp { sender: Actor, reply: oneshot::Sender<Timestamp> },
@@ -163,10 +175,14 @@ impl World {
 
     /// Returns a hash that is the same for schedules which have given each actor the same inputs.
     pub fn fingerprint(&self) -> u64 {
-        // The count of preemptions depends on whom the messages serve.
-        let count_for = |client| self.messages.iter().filter(|message| message.client == client).count();
-        let message_counts: [usize; MAX_CLIENTS] = std::array::from_fn(count_for);
-        hash((self.input_hashes, self.last_ts.0, message_counts))
+        // What counts as a reordering depends on the order in which the stores have sent each client's messages.
+        let mut senders = Vec::from_iter(self.messages.iter().filter_map(|message| match message.content {
+            Content::Timestamp { sender: Actor::Store(store), .. } => Some((message.client, store)),
+            Content::Proposal { region, .. } => Some((message.client, self.groups[region].leader)),
+            _ => None,
+        }));
+        senders.sort_by_key(|(client, _)| *client);
+        hash((self.input_hashes, self.last_ts.0, senders))
     }
 
     fn slot_of(actor: Actor) -> usize {

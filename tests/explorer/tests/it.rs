@@ -3,7 +3,7 @@
 use explorer::{Bounds, SCENARIOS, Scenario, explore};
 use kv::planted::PlantedSlot;
 
-const SHORT: Bounds = Bounds { faults: 1, preemptions: Some(1) };
+const SHORT: Bounds = Bounds { faults: 1, reorderings: Some(1) };
 
 fn scenario(name: &str) -> &'static Scenario {
     SCENARIOS.iter().find(|scenario| scenario.name == name).unwrap()
