@@ -1,4 +1,4 @@
-"""Divides the time among `together`, the other fault tests, the simulator, the differential tester and the fuzzers.
+"""Divides the time among `together`, the other fault tests, the simulator, the explorer, `diff` and the fuzzers.
 
 Each trial gets a new seed, and runs on the light build, whose assertions are on. Its commit, command and outcome are
 appended to trials.jsonl in the folder `search` of the target folder, where the output of failed trials stays too.
@@ -16,7 +16,7 @@ import time
 from tests.harness.arguments import positive
 from tests.search.plan import Part, Plan
 from tests.search.runner import Outcome, Runner
-from tests.search.trials import SHARES, simulator_kinds, trials_by_part
+from tests.search.trials import SHARES, explorer_scenarios, simulator_kinds, trials_by_part
 
 # A trial hangs if it takes this much longer than usual. The first run of the fuzzers also compiles them.
 HANG_FACTOR, HANG_SECONDS = 3, 900
@@ -53,7 +53,7 @@ def search(plan: Plan, runner: Runner, options: argparse.Namespace) -> dict[str,
         print(f"{'FAILED' if outcome.failure else 'ok':<6} {outcome.seconds:6.1f} s  {outcome.replay}", flush=True)
         if outcome.failure and options.fail_fast:
             break
-        if outcome.failure:
+        if outcome.failure and trial in part.trials:
             part.trials.remove(trial)
     return outcomes
 
@@ -79,7 +79,9 @@ def main() -> None:
     # So that the running trial is stopped too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
-    trials = trials_by_part(simulator_kinds(os.environ["FLAREDB_SIM_BIN"]), options.minutes, options.bug)
+    kinds = simulator_kinds(os.environ["FLAREDB_SIM_BIN"])
+    scenarios = explorer_scenarios(os.environ["FLAREDB_EXPLORER_BIN"])
+    trials = trials_by_part(kinds, scenarios, options.minutes, options.bug)
     plan = Plan([Part(name, SHARES[name], trials[name]) for name in options.only], options.seed)
 
     commit = subprocess.check_output(["git", "describe", "--always", "--dirty"], text=True).strip()

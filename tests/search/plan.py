@@ -33,5 +33,7 @@ class Plan:
             for trial in part.waiting:
                 if trial.seconds <= seconds_left:
                     part.waiting.remove(trial)
+                    if trial.is_exhaustive:
+                        part.trials.remove(trial)
                     return part, trial, self.chance.choice(SEEDS)
         return None

@@ -5,7 +5,7 @@ import re
 import subprocess
 
 # Each part's share of the time.
-SHARES = {"together": 0.2, "faults": 0.3, "simulator": 0.3, "diff": 0.15, "fuzz": 0.05}
+SHARES = {"together": 0.15, "faults": 0.25, "simulator": 0.25, "explorer": 0.2, "diff": 0.1, "fuzz": 0.05}
 
 # The options of each form of `./dev compat diff`, and its usual seconds.
 DIFFS = (
@@ -50,6 +50,8 @@ class Trial:
     command: str
     # How long it usually takes on two cores.
     seconds: float
+    # Whether a second run would only repeat the first.
+    is_exhaustive: bool = False
 
     def arguments(self, seed: int) -> list[str]:
         return self.command.format(seed=seed).split()
@@ -61,7 +63,13 @@ def simulator_kinds(simulator: str) -> list[str]:
     return re.search(r"there are \[(.*)\]", refusal)[1].split(", ")
 
 
-def trials_by_part(kinds: list[str], minutes: float, bug: str | None) -> dict[str, list[Trial]]:
+def explorer_scenarios(explorer: str) -> list[str]:
+    """The explorer lists its scenarios when it is asked for one that it lacks."""
+    refusal = subprocess.run([explorer, "--scenario", "?"], capture_output=True, text=True).stderr
+    return re.search(r"possible values: (.*)\]", refusal)[1].split(", ")
+
+
+def trials_by_part(kinds: list[str], scenarios: list[str], minutes: float, bug: str | None) -> dict[str, list[Trial]]:
     """`minutes` is the length of the whole search. `bug` is planted in the simulator."""
     planted = f" --bug {bug}" if bug else ""
     # One long run of `together` reaches more pairs of features than several short ones.
@@ -73,6 +81,7 @@ def trials_by_part(kinds: list[str], minutes: float, bug: str | None) -> dict[st
         ],
         "faults": [Trial(f"faults {command}", seconds) for command, seconds in FAULTS],
         "simulator": [Trial(f"sim --seed {{seed}} --kind {kind} --repeat 10{planted}", 5) for kind in kinds],
+        "explorer": [Trial(f"explore --long --scenario {name}", 40, is_exhaustive=True) for name in scenarios],
         "diff": [Trial(f"compat diff --seed {{seed}} {options}", seconds) for options, seconds in DIFFS],
         "fuzz": [Trial(f"faults fuzz {fuzz_seconds}", fuzz_seconds)],
     }

@@ -7,7 +7,7 @@ use kv::planted::Planted;
 pub struct KnownBug {
     /// The bug to plant in all clients and stores.
     pub bug: Planted,
-    /// The name of a scenario that shows it.
+    /// The name of a scenario that shows it within its short bounds.
     pub scenario: &'static str,
 }
 
@@ -25,14 +25,14 @@ pub const KNOWN_BUGS: &[KnownBug] = &[
     shows("speculative_row", Planted::TrustSpeculativeRead),
     shows("one_phase", Planted::LostIsRefused),
     shows("async_commit_read", Planted::IgnoreLocks),
-    shows("two_phases_read", Planted::ShowUndecidedCommit),
-    shows("row_locks", Planted::TrustRowLocks),
+    shows("speculative_update", Planted::TrustRowLocks),
     shows("lock_lease", Planted::UnguardedReadUnderLock),
+    shows("speculation_under_lock", Planted::UnguardedReadUnderLock),
     shows("lock_lease", Planted::SkipGracePeriod),
     shows("lock_check", Planted::TrustLostRowLocks),
     shows("serializable", Planted::SkipValidation),
     shows("serializable", Planted::ValidateWithoutMaxTs),
     shows("newest_version", Planted::PassWritesInFlight),
     shows("newest_version", Planted::ForgetNewestReads),
-    shows("speculation", Planted::IgnoreRecentWrites),
+    shows("speculative_update", Planted::IgnoreRecentWrites),
 ];

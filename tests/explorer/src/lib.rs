@@ -50,6 +50,6 @@ mod world;
 
 pub use self::{
     known_bugs::{KNOWN_BUGS, KnownBug},
-    scenarios::{SCENARIOS, Scenario},
-    search::{Bounds, Counterexample, Exploration, explore},
+    scenarios::{Bounds, SCENARIOS, Scenario},
+    search::{Counterexample, Exploration, explore},
 };

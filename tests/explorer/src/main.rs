@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use explorer::{Bounds, SCENARIOS, explore};
+use explorer::{Bounds, SCENARIOS, Scenario, explore};
 use kv::planted::PlantedSlot;
 
 /// Runs the transaction client and the KV service through every order of the messages of small scenarios.
@@ -16,9 +16,12 @@ struct Arguments {
     /// The most faults in a schedule
     #[arg(long, default_value_t = 1)]
     faults: u8,
-    /// The most steps that leave the usual order, in which a client goes on until it has to wait
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(..100))]
-    reorderings: u8,
+    /// The most steps that leave the usual order, in which a client goes on until it has to wait [default: by scenario]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(..100))]
+    reorderings: Option<u8>,
+    /// The bounds of ./dev search: one reordering more than those of ./dev test
+    #[arg(long, conflicts_with_all = ["reorderings", "every_order"])]
+    long: bool,
     /// No bound on reorderings
     #[arg(long, conflicts_with = "reorderings")]
     every_order: bool,
@@ -36,6 +39,12 @@ fn parse_bug(name: &str) -> Result<explorer::KnownBug, String> {
 }
 
 impl Arguments {
+    fn bounds(&self, scenario: &Scenario) -> Bounds {
+        let usual = if self.long { scenario.long_bounds() } else { scenario.short_bounds() };
+        let reorderings = self.reorderings.or(usual.reorderings).filter(|_| !self.every_order);
+        Bounds { faults: self.faults, reorderings }
+    }
+
     /// Returns the bug to plant, and the only scenario to explore, if any.
     fn plant_and_scenario(&self) -> (PlantedSlot, Option<&str>) {
         #[cfg(feature = "planted-bugs")]
@@ -49,11 +58,10 @@ impl Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (plant, only) = arguments.plant_and_scenario();
-    let reorderings = (!arguments.every_order).then_some(arguments.reorderings);
-    let bounds = Bounds { faults: arguments.faults, reorderings };
 
     let mut exit_code = ExitCode::SUCCESS;
     for scenario in SCENARIOS.iter().filter(|scenario| only.is_none_or(|name| name == scenario.name)) {
+        let bounds = arguments.bounds(scenario);
         let found = explore(scenario, bounds, plant);
         let verdict = if found.counterexample.is_some() { "VIOLATED" } else { "holds" };
         println!("{}: {verdict}; {} schedules, {} states, {bounds}", scenario.name, found.schedules, found.states);

@@ -1,5 +1,7 @@
 //! The scenarios. Each sets writers that take one path of the commit against each other, and against a reader.
 
+use std::fmt;
+
 use isolation_checker::Level;
 use kv::{RowLockMode, Shortcut};
 
@@ -12,6 +14,24 @@ use crate::{
     world::STORES,
 };
 
+/// Which schedules are explored.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    /// The most faults in a schedule.
+    pub faults: u8,
+    /// The most steps that leave the usual order, in which a client goes on until it has to wait. `None` allows every order.
+    pub reorderings: Option<u8>,
+}
+
+impl fmt::Display for Bounds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.reorderings {
+            Some(reorderings) => write!(f, "faults <= {}, reorderings <= {reorderings}", self.faults),
+            None => write!(f, "faults <= {}, every order", self.faults),
+        }
+    }
+}
+
 /// A few transactions, and what they are promised.
 #[derive(Debug)]
 pub struct Scenario {
@@ -21,6 +41,20 @@ pub struct Scenario {
     pub(crate) level: Level,
     pub(crate) disabled_shortcuts: &'static [Shortcut],
     pub(crate) programs: &'static [Program],
+    /// The bound of the short form, which takes seconds.
+    reorderings: u8,
+}
+
+impl Scenario {
+    /// Returns the bounds of `./dev test`, within which the known bugs show.
+    pub fn short_bounds(&self) -> Bounds {
+        Bounds { faults: 1, reorderings: Some(self.reorderings) }
+    }
+
+    /// Returns the bounds of `./dev search`.
+    pub fn long_bounds(&self) -> Bounds {
+        Bounds { faults: 1, reorderings: Some(self.reorderings + 1) }
+    }
 }
 
 const fn client(name: &'static str, mode: Mode, actions: &'static [Action]) -> Program {
@@ -50,6 +84,7 @@ const FOREIGN_KEY: &[Program] = &[
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "one_phase",
+        reorderings: 1,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[],
         programs: &[
@@ -60,36 +95,42 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "async_commit",
+        reorderings: 0,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[],
         programs: &[WRITER, SECOND_WRITER, READER],
     },
     Scenario {
         name: "async_commit_read",
+        reorderings: 1,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[],
         programs: &[WRITER, READER],
     },
     Scenario {
         name: "async_commit_conflict",
+        reorderings: 1,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[],
         programs: &[WRITER, SECOND_WRITER],
     },
     Scenario {
         name: "two_phases",
+        reorderings: 0,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[Shortcut::AsyncCommit],
         programs: &[WRITER, SECOND_WRITER, READER],
     },
     Scenario {
         name: "two_phases_read",
+        reorderings: 1,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[Shortcut::AsyncCommit],
         programs: &[WRITER, READER],
     },
     Scenario {
         name: "row_locks",
+        reorderings: 0,
         level: Level::Serializable,
         disabled_shortcuts: &[],
         programs: &[
@@ -98,15 +139,23 @@ pub const SCENARIOS: &[Scenario] = &[
             READER,
         ],
     },
-    Scenario { name: "lock_lease", level: Level::Serializable, disabled_shortcuts: &[], programs: FOREIGN_KEY },
+    Scenario {
+        name: "lock_lease",
+        reorderings: 2,
+        level: Level::Serializable,
+        disabled_shortcuts: &[],
+        programs: FOREIGN_KEY,
+    },
     Scenario {
         name: "lock_check",
+        reorderings: 2,
         level: Level::Serializable,
         disabled_shortcuts: &[Shortcut::LockLease],
         programs: FOREIGN_KEY,
     },
     Scenario {
         name: "serializable",
+        reorderings: 1,
         level: Level::Serializable,
         disabled_shortcuts: &[],
         programs: &[
@@ -116,16 +165,18 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "newest_version",
+        reorderings: 1,
         level: Level::Serializable,
         disabled_shortcuts: &[],
         programs: &[
-            client("writer", Statement, &[Append(&[1, 3])]),
-            client("reader 1", Untimestamped, &[Read(&[1])]),
-            client("reader 2", Untimestamped, &[Read(&[3])]),
+            on_node(0, client("writer 1", Serializable, &[Read(&[3]), Append(&[1])])),
+            client("writer 2", Statement, &[Append(&[3])]),
+            client("reader", Untimestamped, &[Read(&[1])]),
         ],
     },
     Scenario {
         name: "speculative_row",
+        reorderings: 1,
         level: Level::Serializable,
         disabled_shortcuts: &[],
         programs: &[
@@ -135,7 +186,18 @@ pub const SCENARIOS: &[Scenario] = &[
         ],
     },
     Scenario {
+        name: "speculative_update",
+        reorderings: 2,
+        level: Level::Serializable,
+        disabled_shortcuts: &[],
+        programs: &[
+            on_node(1, client("writer 1", Speculative, &[LockAndAppend(1)])),
+            client("writer 2", Statement, &[LockAndAppend(1)]),
+        ],
+    },
+    Scenario {
         name: "speculation",
+        reorderings: 1,
         level: Level::Serializable,
         disabled_shortcuts: &[],
         programs: &[
@@ -145,6 +207,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "speculation_under_lock",
+        reorderings: 2,
         level: Level::Serializable,
         disabled_shortcuts: &[],
         programs: &[FOREIGN_KEY[0], on_node(1, client("writer 2", Speculative, &[LockAndAppend(1), ReadFresh(3)]))],

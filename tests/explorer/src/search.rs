@@ -9,29 +9,11 @@ use std::{
 use kv::planted::PlantedSlot;
 
 use crate::{
-    Scenario,
+    Bounds, Scenario,
     run::{MAX_STEPS, Run},
     step::Step,
     world::ClientId,
 };
-
-/// Which schedules are explored.
-#[derive(Clone, Copy, Debug)]
-pub struct Bounds {
-    /// The most faults in a schedule.
-    pub faults: u8,
-    /// The most steps that leave the usual order, in which a client goes on until it has to wait. `None` allows every order.
-    pub reorderings: Option<u8>,
-}
-
-impl fmt::Display for Bounds {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.reorderings {
-            Some(reorderings) => write!(f, "faults <= {}, reorderings <= {reorderings}", self.faults),
-            None => write!(f, "faults <= {}, every order", self.faults),
-        }
-    }
-}
 
 /// The result of a search.
 #[derive(Debug, Default)]

@@ -13,10 +13,12 @@ from tests.search import trials
 from tests.search.plan import Part, Plan
 from tests.search.runner import Runner
 
+SCENARIOS = [f"scenario_{number}" for number in range(15)]
+
 
 def planned(minutes, seed):
     """The parts and the commands of a search in which each trial takes its usual time."""
-    by_part = trials.trials_by_part(["Bank", "Register"], minutes, None)
+    by_part = trials.trials_by_part(["Bank", "Register"], SCENARIOS, minutes, None)
     plan = Plan([Part(name, share, by_part[name]) for name, share in trials.SHARES.items()], seed)
     commands = []
     while step := plan.next(60 * minutes - sum(part.seconds_used for part in plan.parts)):
@@ -38,6 +40,10 @@ class Planning(unittest.TestCase):
         first, second = ({command for command in planned(45, seed)[1] if "--seed" in command} for seed in (1, 2))
         self.assertGreater(len(first), 100)
         self.assertFalse(first & second)
+
+    def test_a_long_search_explores_each_scenario_once(self):
+        explored = [command.split()[-1] for command in planned(240, 1)[1] if command.startswith("explore ")]
+        self.assertCountEqual(explored, SCENARIOS)
 
     def test_each_fault_test_is_tried_or_left_out_for_a_reason(self):
         listing = subprocess.check_output(["./dev", "faults"], text=True).splitlines()[1:]
