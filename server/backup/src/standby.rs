@@ -69,8 +69,14 @@ pub struct Allowances {
     pub loss: bool,
 }
 
-/// The outcome of one round of the log applier.
+/// How long a log applier runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    Promotion,
+    EndOfLog,
+}
+
+/// The outcome of one round of the log applier.
 enum Progress {
     /// A step was applied.
     Step,
@@ -174,13 +180,13 @@ impl<'a> LogApplier<'a> {
             None => self.restore(Some(Timestamp(standby.unfinished_restore_ts)).filter(|ts| ts.0 != 0)).await?,
         }
 
-        self.run(Progress::Promotion).await?;
+        self.run(Goal::Promotion).await?;
         Ok(self.state)
     }
 
     /// Applies the rest of the log to a standby. Fails like [`Self::follow`], and if the location cannot be read.
     pub(crate) async fn catch_up(&mut self) -> anyhow::Result<()> {
-        self.run(Progress::EndOfLog).await
+        self.run(Goal::EndOfLog).await
     }
 
     /// Returns a state that tells a promotion where the rest of the log is.
@@ -238,7 +244,7 @@ impl<'a> LogApplier<'a> {
         Ok(())
     }
 
-    async fn run(&mut self, goal: Progress) -> anyhow::Result<()> {
+    async fn run(&mut self, goal: Goal) -> anyhow::Result<()> {
         let mut failures = 0;
         let mut last_warning = String::new();
         loop {
@@ -251,7 +257,7 @@ impl<'a> LogApplier<'a> {
 
             let error = match outcome {
                 Ok(Progress::Step) => continue,
-                Ok(Progress::EndOfLog) if goal == Progress::EndOfLog => return Ok(()),
+                Ok(Progress::EndOfLog) if goal == Goal::EndOfLog => return Ok(()),
                 Ok(Progress::EndOfLog) => {
                     SystemClock.sleep(POLL_INTERVAL).await;
                     continue;
@@ -268,7 +274,7 @@ impl<'a> LogApplier<'a> {
             if !is_outage {
                 self.single_steps_until = self.log_end;
             }
-            if !is_outage || goal == Progress::EndOfLog {
+            if !is_outage || goal == Goal::EndOfLog {
                 failures += 1;
             }
             if failures >= ATTEMPTS {

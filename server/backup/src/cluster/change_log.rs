@@ -40,7 +40,7 @@ pub struct ChangeLog {
     position: Timestamp,
     /// The permanent tables and the databases at `position`, by the keys of their records.
     tables: BTreeMap<Bytes, TableStorage>,
-    live_tables: LiveKeys,
+    live_keys: LiveKeys,
     /// Whether an earlier step has had the names of prepared transactions.
     has_logged_names: bool,
 }
@@ -108,16 +108,16 @@ impl ChangeLog {
             }
         }
 
-        let live_tables = LiveKeys::default();
-        let mut log = ChangeLog { client, position: since, tables, live_tables, has_logged_names: false };
-        log.collect_live_tables();
+        let live_keys = LiveKeys::default();
+        let mut log = ChangeLog { client, position: since, tables, live_keys, has_logged_names: false };
+        log.collect_live_keys();
         Ok(log)
     }
 
-    fn collect_live_tables(&mut self) {
-        self.live_tables = LiveKeys::default();
+    fn collect_live_keys(&mut self) {
+        self.live_keys = LiveKeys::default();
         for table in self.tables.values() {
-            self.live_tables.add(table);
+            self.live_keys.add(table);
         }
     }
 
@@ -135,7 +135,7 @@ impl ChangeLog {
         let until = self.client.timestamp().await.map_err(SqlError::from)?;
         let schema = self.schema_changes(until).await?;
         for table in schema.tables.values().flatten() {
-            self.live_tables.add(table);
+            self.live_keys.add(table);
         }
 
         let mut prepared = self.prepared_names(until).await?;
@@ -150,7 +150,7 @@ impl ChangeLog {
             // Rows of an invisible range are either never needed, or are copied when it becomes visible. Deletions are
             // always kept, because a backup may hold the row.
             let needed = page.into_iter().filter(|change| {
-                change.value.is_none() || self.live_tables.allows_key(&change.key) || schema.follows_fill(change)
+                change.value.is_none() || self.live_keys.allows_key(&change.key) || schema.follows_fill(change)
             });
             let logged = |Change { key, commit_ts, value, .. }| LoggedChange { key, commit_ts: commit_ts.0, value };
             sink(needed.map(logged).collect()).await?;
@@ -162,7 +162,7 @@ impl ChangeLog {
             }
         }
 
-        for (commit_ts, ranges) in schema.ranges_to_copy(&self.live_tables) {
+        for (commit_ts, ranges) in schema.ranges_to_copy(&self.live_keys) {
             let snapshot = Snapshot::open(&self.client, commit_ts).await?;
             let logged = |(key, value)| LoggedChange { key, commit_ts: commit_ts.0, value: Some(value) };
             for range in ranges {
@@ -180,7 +180,7 @@ impl ChangeLog {
                     None => self.tables.remove(&key),
                 };
             }
-            self.collect_live_tables();
+            self.collect_live_keys();
         }
 
         self.has_logged_names = has_names;

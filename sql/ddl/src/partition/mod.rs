@@ -330,7 +330,7 @@ async fn attach_to_parents(
     for parent in parents {
         let name = &parent.name;
         let verb = if is_new { "create" } else { "attach" };
-        return wrong_kind_error(match (table.is_temporary(), parent.is_temporary(), bound) {
+        let message = match (table.is_temporary(), parent.is_temporary(), bound) {
             (true, false, Some(_)) => {
                 format!("cannot {verb} a temporary relation as partition of permanent relation \"{name}\"")
             }
@@ -348,7 +348,8 @@ async fn attach_to_parents(
                 "a materialized view takes no part in inheritance".to_owned()
             }
             _ => continue,
-        });
+        };
+        return wrong_kind_error(message);
     }
 
     let mut new = foreign_key::next(table);
