@@ -157,7 +157,8 @@ mod tests {
         for name in start.get_arguments().filter_map(Arg::get_long).filter(|name| *name != CONFIG) {
             let is_taken =
                 |value: &&str| start.clone().try_get_matches_from(["start", &format!("--{name}={value}")]).is_ok();
-            let value = ["20", "true", "1GiB", "json", "zone=a", "en_US.UTF-8"].into_iter().find(is_taken).expect(name);
+            let values = ["20", "true", "1GiB", "json", "zone=a", "en_US.UTF-8", "8-8"];
+            let value = values.into_iter().find(is_taken).expect(name);
 
             let from_file = parse_with(format!("{name} = '{value}'"), &[]);
             assert_eq!(from_file, parse_with("", &[&format!("--{name}={value}")]), "{name}");

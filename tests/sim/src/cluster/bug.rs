@@ -31,6 +31,11 @@ impl Bug {
         match self {
             #[cfg(feature = "planted-bugs")]
             Bug::Kv(bug) => kv::planted::PlantedSlot::of(bug),
+            // The search for a parent's children is a read under its lock, which would be guarded for that reason too.
+            #[cfg(all(feature = "planted-bugs", feature = "sql"))]
+            Bug::Sql(catalog::planted::Planted::UnguardedParent) => {
+                kv::planted::PlantedSlot::of(kv::planted::Planted::UnguardedReadUnderLock)
+            }
             _ => kv::planted::PlantedSlot::default(),
         }
     }

@@ -172,7 +172,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "cli",
         &["proto", "kv", "pg", "catalog", "syntax", "gateway", "backup", "platform", "tools", "console_api", "server"],
     ),
-    ("scripts", &["proto", "catalog", "gateway", "server", "tests"]),
+    ("scripts", &["proto", "kv", "catalog", "gateway", "server", "tests"]),
     ("sim", &["proto", "raftstore", "kv", "pd", "node", "catalog", "table", "gateway", "session", "isolation_checker"]),
     ("explorer", &["proto", "raftstore", "kv", "isolation_checker"]),
     ("tests", &["proto", "raftstore", "kv", "pd", "node", "isolation_checker", "platform", "sim", "explorer"]),
