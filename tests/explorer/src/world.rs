@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{channel::oneshot, future::BoxFuture};
 use proto::{
     Batch, Epoch, KeyRange, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term, Timestamp,
-    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, table_prefix},
+    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix},
     wire::KvRequest,
 };
 use raftstore::{Instant, ProposeError};
@@ -29,7 +29,7 @@ pub type ClientId = usize;
 
 /// Returns the key of `row`, in a user's table.
 pub fn key_of(row: Row) -> Bytes {
-    [&table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE)[..], &[row]].concat().into()
+    [&index_prefix(SQL_KEYSPACE, FIRST_USER_TABLE, 0)[..], &[row]].concat().into()
 }
 
 /// Returns the index of `store` in [`STORES`].
