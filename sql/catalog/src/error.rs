@@ -612,7 +612,9 @@ impl From<kv::Error> for SqlError {
     fn from(error: kv::Error) -> Self {
         use kv::Error as E;
         match error {
-            E::Conflict { .. } => Self::serialization("Another transaction changed a row that this one writes."),
+            E::Conflict { .. } => Self::serialization(
+                "Another transaction changed a row that this one writes, or a row lock was lost with its leader.",
+            ),
             E::ReadConflict { .. } => Self::read_conflict(),
             E::Aborted => Self::serialization("The transaction was rolled back by another one that waited for it."),
             E::Fenced => Self::serialization("The schema may have changed since the transaction began."),

@@ -488,8 +488,10 @@ impl RowLocks {
     }
 
     /// Returns whether `owner` still holds the row lock that it was granted in the region and Raft term `scope`.
+    ///
+    /// The lock may be older than that: a split can come between its request and the answer, which is then repeated.
     pub fn holds(&self, key: &[u8], owner: Timestamp, scope: LockScope, now: Instant) -> bool {
-        let is_held = |lock: &LockHolder| lock.owner == owner && lock.region_and_term == scope;
+        let is_held = |lock: &LockHolder| lock.owner == owner && self.continues(lock.region_and_term, scope);
         self.locks_by_key.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_owner_alive(owner, now)
     }
 
@@ -757,6 +759,27 @@ mod tests {
             current_scopes.map(|current_scope| locks.continues(scope(2, 9), current_scope)),
             [true, true, true, false, false, false]
         );
+    }
+
+    #[test]
+    fn a_lock_that_was_requested_before_a_split_and_granted_after_it_is_held() {
+        let now = Instant(std::time::Duration::ZERO);
+        let scope = |region, term| LockScope { region: RegionId(region), term: Term(term) };
+        let request = || LockRequest {
+            owner: Timestamp(1),
+            mode: RowLockMode::Update,
+            until: now + std::time::Duration::from_secs(9),
+            label: Bytes::new(),
+            twin: Timestamp(0),
+            downgrades: 0,
+        };
+        let mut locks = RowLocks::default();
+        locks.claim(&Bytes::from("a"), scope(2, 9), request(), now, &mut Vec::new());
+        locks.split(scope(2, 9), scope(3, 6));
+        locks.claim(&Bytes::from("a"), scope(3, 6), request(), now, &mut Vec::new());
+
+        let grants = [scope(2, 9), scope(3, 6), scope(3, 7), scope(2, 8)];
+        assert_eq!(grants.map(|grant| locks.holds(b"a", Timestamp(1), grant, now)), [true, true, false, false]);
     }
 
     #[test]

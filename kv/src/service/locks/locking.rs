@@ -589,7 +589,11 @@ impl RequestContext<'_> {
                 check_keys_in_region(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
 
                 // A lock granted in another term does not count: another transaction may have held the row in between.
-                let grant_scope = request.granted.unwrap_or_default().into();
+                let grant_scope = LockScope::from(request.granted.unwrap_or_default());
+                if grant_scope.region != snapshot.region.id {
+                    // A new region serves before this store has recorded the split. That record ends its grace period.
+                    self.wait_for_inherited_lock_leases(&snapshot, &request.keys).await?;
+                }
                 let is_held = self.inner.row_locks.txn_held_locks_continuously(
                     &request.keys,
                     owner,
