@@ -269,22 +269,26 @@ impl Session {
         }
     }
 
+    /// Stores the remaining rows of each WITH HOLD cursor that this transaction has declared.
+    pub(super) async fn store_holdable_cursors(&mut self) -> SqlResult<()> {
+        let is_declared_with_hold = |portal: &Portal| portal.hold == CursorHoldState::Declared;
+        if self.state.portals.iter().any(|(_, portal)| is_declared_with_hold(portal)) {
+            Box::pin(self.materialize_portals_if(is_declared_with_hold, ExecutorRowSource::materialize_for_hold))
+                .await?;
+            self.state.portals.mark_stored();
+        }
+        Ok(())
+    }
+
     /// Before a commit, stores the remaining rows of each WITH HOLD cursor, and closes the other portals. An error
     /// rolls the transaction back.
     pub(super) async fn persist_holdable_cursors(&mut self) -> SqlResult<()> {
         if self.state.transaction.check_not_failed().is_ok()
-            && self.state.portals.iter().any(|(_, portal)| portal.hold == CursorHoldState::Declared)
+            && let Err(error) = self.store_holdable_cursors().await
         {
-            let is_declared_with_hold = |portal: &Portal| portal.hold == CursorHoldState::Declared;
-            if let Err(error) =
-                Box::pin(self.materialize_portals_if(is_declared_with_hold, ExecutorRowSource::materialize_for_hold))
-                    .await
-            {
-                self.state.portals.close_unheld();
-                self.rollback();
-                return Err(error);
-            }
-            self.state.portals.mark_stored();
+            self.state.portals.close_unheld();
+            self.rollback();
+            return Err(error);
         }
 
         self.state.portals.close_before_commit();

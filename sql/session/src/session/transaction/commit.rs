@@ -77,6 +77,10 @@ impl Session {
     fn commit_with_notifications(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let mut pre_commit = self.check_deferred_constraints("COMMIT", true).await;
+            // A function may have declared one, in a statement that commits by itself or in a deferred trigger.
+            if pre_commit.is_ok() {
+                pre_commit = self.store_holdable_cursors().await;
+            }
             if pre_commit.is_ok() && self.state.name_resolution.has_temporary {
                 pre_commit = self.run_on_commit_actions().boxed().await;
             }
