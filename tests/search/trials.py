@@ -81,7 +81,7 @@ def trials_by_part(kinds: list[str], scenarios: list[str], minutes: float, bug: 
         ],
         "faults": [Trial(f"faults {command}", seconds) for command, seconds in FAULTS],
         "simulator": [Trial(f"sim --seed {{seed}} --kind {kind} --repeat 10{planted}", 5) for kind in kinds],
-        "explorer": [Trial(f"explore --long --scenario {name}", 40, is_exhaustive=True) for name in scenarios],
+        "explorer": [Trial(f"explore --long --scenario {name}", 50, is_exhaustive=True) for name in scenarios],
         "diff": [Trial(f"compat diff --seed {{seed}} {options}", seconds) for options, seconds in DIFFS],
         "fuzz": [Trial(f"faults fuzz {fuzz_seconds}", fuzz_seconds)],
     }
