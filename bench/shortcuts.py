@@ -19,7 +19,7 @@ import pathlib
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import NamedTuple
 
 import psycopg
@@ -55,7 +55,7 @@ class Case(NamedTuple):
 
 
 # The values of :run for each statement, so that two cases do not delete the same rows.
-RUNS: dict[str, Iterator[int]] = collections.defaultdict(lambda: itertools.count(1))
+RUNS: dict[str, "itertools.count[int]"] = collections.defaultdict(lambda: itertools.count(1))
 THREE_TABLES = (
     "SELECT a.balance, p.price FROM account a JOIN invoice i ON i.account_id = a.id"
     " JOIN product p ON p.id = i.product_id WHERE a.number = :run"
