@@ -269,15 +269,17 @@ impl Session {
         }
     }
 
-    /// Stores the remaining rows of each WITH HOLD cursor that this transaction has declared.
-    pub(super) async fn store_holdable_cursors(&mut self) -> SqlResult<()> {
+    /// Stores the remaining rows of each WITH HOLD cursor that this transaction has declared. Returns whether that has
+    /// run a query, whose functions may have written rows.
+    pub(super) async fn store_holdable_cursors(&mut self) -> SqlResult<bool> {
         let is_declared_with_hold = |portal: &Portal| portal.hold == CursorHoldState::Declared;
-        if self.state.portals.iter().any(|(_, portal)| is_declared_with_hold(portal)) {
+        let runs_query = self.state.portals.find_running(is_declared_with_hold).is_some();
+        if runs_query {
             Box::pin(self.materialize_portals_if(is_declared_with_hold, ExecutorRowSource::materialize_for_hold))
                 .await?;
-            self.state.portals.mark_stored();
         }
-        Ok(())
+        self.state.portals.mark_stored();
+        Ok(runs_query)
     }
 
     /// Before a commit, stores the remaining rows of each WITH HOLD cursor, and closes the other portals. An error

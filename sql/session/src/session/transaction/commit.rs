@@ -73,14 +73,21 @@ impl Session {
         outcome
     }
 
+    /// Runs the deferred checks and triggers, and the cursors WITH HOLD that functions have declared. Each can make more
+    /// work for the other.
+    async fn finish_deferred_work(&mut self) -> SqlResult<()> {
+        loop {
+            self.check_deferred_constraints("COMMIT", true).await?;
+            if !self.store_holdable_cursors().await? {
+                return Ok(());
+            }
+        }
+    }
+
     /// Runs the deferred checks and ON COMMIT actions, and commits the transaction with its notifications.
     fn commit_with_notifications(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            let mut pre_commit = self.check_deferred_constraints("COMMIT", true).await;
-            // A function may have declared one, in a statement that commits by itself or in a deferred trigger.
-            if pre_commit.is_ok() {
-                pre_commit = self.store_holdable_cursors().await;
-            }
+            let mut pre_commit = self.finish_deferred_work().await;
             if pre_commit.is_ok() && self.state.name_resolution.has_temporary {
                 pre_commit = self.run_on_commit_actions().boxed().await;
             }
