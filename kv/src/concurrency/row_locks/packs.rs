@@ -55,7 +55,8 @@ impl RowLocks {
             return self.holds(anchor, owner, scope, now);
         }
 
-        let is_own = |lock: &LockHolder| (lock.owner, lock.mode, lock.region_and_term) == (owner, mode, scope);
+        let is_own =
+            |lock: &LockHolder| (lock.owner, lock.mode) == (owner, mode) && self.continues(lock.region_and_term, scope);
         let is_held = |key: &Bytes| self.locks_by_key.get(key).is_some_and(|row| row.holders.iter().any(is_own));
         let packed_rows: usize = self.packed_shared_locks.iter().map(|pack| pack.key_hashes.len()).sum();
         let has_room = self.packed_shared_locks.len() < MAX_SHARED_LOCK_PACKS
