@@ -212,6 +212,8 @@ def main():
         "--founded-at", type=int, help="a cluster version from 1 to 3, at which --old founds the source"
     )
     options, checks = parser.parse_args(), Checks()
+    if options.founded_at and not options.old:
+        parser.error("--founded-at needs --old, with a build from before release 0.2")
 
     flags = ["--cluster-versions", f"1-{options.founded_at}"] if options.founded_at else []
     with (

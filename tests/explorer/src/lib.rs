@@ -22,7 +22,7 @@
 //! - Each actor is deterministic, so its state is the sequence of its inputs. Schedules that differ only in the order
 //!   of steps at different actors reach the same *fingerprint*, and what follows it is explored once.
 //! - In the usual order, a client goes on until it has to wait, and then any other one does. Each other step is a
-//!   *reordering*, and their number can be bounded.
+//!   *reordering*, and their number can be bounded. While no client can go on, late requests and waits are in order.
 //!
 //! `stateright` needs states that can be cloned and hashed, so it would check a model instead of the code. `shuttle`
 //! schedules tasks at its own locks and channels, which `kv` does not use, and has neither time nor fingerprints.

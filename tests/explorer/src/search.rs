@@ -18,9 +18,9 @@ use crate::{
 /// The result of a search.
 #[derive(Debug, Default)]
 pub struct Exploration {
-    /// The schedules that were run to their end and judged. No two of them have given all actors the same inputs.
+    /// The schedules that were run to their end and judged.
     pub schedules: u64,
-    /// The distinct states on their way.
+    /// The states on their way.
     pub states: usize,
     /// A violation. No schedule within the bounds shows one in fewer steps.
     pub counterexample: Option<Counterexample>,
@@ -56,19 +56,29 @@ struct Prefix {
     parent_fingerprint: u64,
 }
 
+/// What decides how a schedule can go on.
+#[derive(PartialEq, Eq, Hash)]
+struct State {
+    fingerprint: u64,
+    faults: u8,
+    last_client: Option<ClientId>,
+    /// The steps so far. They matter only in the search for a shorter violation.
+    length: Option<usize>,
+}
+
 struct Search {
     scenario: &'static Scenario,
     bounds: Bounds,
     plant: PlantedSlot,
     unexplored: Vec<Prefix>,
-    /// For each fingerprint, number of faults and last client, the fewest reorderings with which it was reached.
-    visited: HashMap<(u64, u8, Option<ClientId>), u8>,
+    /// The fewest reorderings with which each state was reached.
+    visited: HashMap<State, u8>,
     schedules: u64,
     shortest_violation: Option<(Vec<Step>, String)>,
 }
 
-/// Runs all schedules of `scenario` within `bounds`, with the bug in `plant`. After a violation it goes on with the
-/// shorter schedules only.
+/// Runs all schedules of `scenario` within `bounds`, with the bug in `plant`. After a violation it starts again, with
+/// the shorter schedules only.
 pub fn explore(scenario: &'static Scenario, bounds: Bounds, plant: PlantedSlot) -> Exploration {
     let mut search = Search {
         scenario,
@@ -86,6 +96,11 @@ pub fn explore(scenario: &'static Scenario, bounds: Bounds, plant: PlantedSlot) 
         }
         let outcome = catch_unwind(AssertUnwindSafe(|| search.run_from(&mut prefix)));
         if let Err(violation) = outcome.unwrap_or_else(|panic| Err(describe_panic(&*panic))) {
+            // So far, schedules of different lengths have counted as one if they reach the same state.
+            if search.shortest_violation.is_none() {
+                search.unexplored = vec![Prefix::default()];
+                search.visited.clear();
+            }
             search.shortest_violation = Some((prefix.steps, violation));
         }
     }
@@ -137,7 +152,9 @@ impl Search {
         // Nothing follows the end, so there it does not matter what it has cost.
         let (last_client, reorderings) =
             if run.is_over() { (None, 0) } else { (prefix.last_client, prefix.reorderings) };
-        let fewest = self.visited.entry((run.fingerprint(), prefix.faults, last_client)).or_insert(u8::MAX);
+        let length = self.shortest_violation.is_some().then_some(prefix.steps.len());
+        let state = State { fingerprint: run.fingerprint(), faults: prefix.faults, last_client, length };
+        let fewest = self.visited.entry(state).or_insert(u8::MAX);
         let is_new = reorderings < *fewest;
         *fewest = reorderings.min(*fewest);
         is_new
