@@ -13,6 +13,7 @@
 //!                                    peer_check          whether a socket has reached the store that was meant
 //!                                    port_secret         what a node without certificates demands of its callers
 //!                                    preauth_limit       the limit on connections that have not logged in
+//!                                    proxy_protocol      the client's address, as a load balancer names it
 //!                                    descriptors         the shares of the limit of open files
 //!                                    cores               the CPU cores that the process may use
 //!                                    memory, telemetry   the resident memory; the export of traces
@@ -34,6 +35,7 @@ pub mod memory;
 pub mod peer_check;
 pub mod port_secret;
 pub mod preauth_limit;
+pub mod proxy_protocol;
 pub mod relay;
 pub mod resolver;
 pub mod socket;
