@@ -23,6 +23,11 @@ impl AddressBook {
         self.stores.read().values().any(|store| store.address == address && store.state() != wire::StoreState::Removed)
     }
 
+    /// Returns whether the cluster has another store than `own`, apart from removed ones.
+    pub fn has_member_besides(&self, own: StoreId) -> bool {
+        self.stores.read().iter().any(|(id, store)| *id != own && store.state() != wire::StoreState::Removed)
+    }
+
     /// The UUID of a store's data directory.
     pub fn uuid(&self, store: StoreId) -> Option<Bytes> {
         self.stores.read().get(&store).map(|s| s.uuid.clone())

@@ -147,6 +147,10 @@ pub struct Node {
     stopping: Arc<AtomicBool>,
     /// Set to the reason once the node must stop.
     stop_reason: watch::Sender<Option<String>>,
+    /// Set when an administrator has stopped the whole cluster.
+    is_asked_to_stop: watch::Sender<bool>,
+    /// Set when PD removes this store as soon as the node's clients have left.
+    awaits_removal: watch::Sender<bool>,
     /// Set when PD has answered a heartbeat of this process.
     has_reported: watch::Sender<bool>,
     /// Set once it is logged that another cluster has a store at this node's address.
@@ -212,6 +216,8 @@ impl Node {
             refusal_reasons: Mutex::default(),
             stopping: Arc::default(),
             stop_reason: watch::Sender::new(None),
+            is_asked_to_stop: watch::Sender::new(false),
+            awaits_removal: watch::Sender::new(false),
             has_reported: watch::Sender::new(false),
             has_logged_other_cluster: AtomicBool::new(false),
         }))

@@ -532,6 +532,12 @@ impl Cluster {
         self.stores.get(&store).is_some_and(|view| self.is_connected(now, view))
     }
 
+    /// Returns whether the store is live, and its node may have SQL sessions.
+    pub fn serves_clients(&self, now: ClockReading, store: StoreId) -> bool {
+        let status = self.stores.get(&store).and_then(StoreView::status);
+        self.is_live(now, store) && status.is_some_and(|status| status.serves_clients)
+    }
+
     /// Returns the store's last reported CPU usage in percent, which may exceed 100; 0 if it has not reported.
     pub fn cpu_percent(&self, store: StoreId) -> u32 {
         self.stores.get(&store).and_then(StoreView::status).map_or(0, |status| status.cpu_percent)

@@ -269,6 +269,7 @@ impl Node {
             steps,
             stopping: self.stopping.clone(),
             end: self.stop_reason.clone(),
+            awaits_removal: self.awaits_removal.clone(),
             has_reported: self.has_reported.clone(),
         })
     }

@@ -16,6 +16,29 @@ impl Node {
         reason.clone().unwrap_or_default()
     }
 
+    /// Tells the process that the whole cluster stops. It then waits neither for a quorum nor for clients to leave.
+    pub fn ask_to_stop(&self) {
+        self.is_asked_to_stop.send_replace(true);
+    }
+
+    /// Completes once [`Node::ask_to_stop`] has been called.
+    pub async fn asked_to_stop(&self) {
+        // This cannot fail, because the node owns the sender.
+        let _ = self.is_asked_to_stop.subscribe().wait_for(|is_asked| *is_asked).await;
+    }
+
+    /// Completes when this store is empty, and PD is to remove it. PD does that once [`Node::drain`] has begun, so the
+    /// node's clients can leave while it still belongs to the cluster.
+    pub async fn removal_is_due(&self) {
+        // This cannot fail, because the node owns the sender.
+        let _ = self.awaits_removal.subscribe().wait_for(|awaits| *awaits).await;
+    }
+
+    /// Returns whether this node runs in a cluster that has other stores.
+    pub fn has_peers(&self) -> bool {
+        self.store().is_some_and(|own| self.book.has_member_besides(own))
+    }
+
     /// Transfers the leadership of all this store's regions to other stores. Waits up to `limit` for that to finish.
     pub fn drain(&self, limit: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {

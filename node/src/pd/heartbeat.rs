@@ -263,6 +263,8 @@ pub struct Heartbeat {
     /// Set to an error message when PD's response means that this node must stop, for example because its store was
     /// removed.
     pub end: watch::Sender<Option<String>>,
+    /// Set when PD has said that it removes this store as soon as the node's clients have left.
+    pub awaits_removal: watch::Sender<bool>,
     /// Set when PD has answered a heartbeat of this process, and knew the time.
     pub has_reported: watch::Sender<bool>,
 }
@@ -327,6 +329,9 @@ impl Heartbeat {
                 }
                 if answer.may_replace {
                     self.store.damage().allow_replacement();
+                }
+                if answer.awaits_removal {
+                    self.awaits_removal.send_replace(true);
                 }
                 if answer.removed {
                     self.request_stop(self.removal_reason());
@@ -423,6 +428,7 @@ impl Heartbeat {
     ) -> HeartbeatRequest {
         let disk = (self.drivers.disk)();
         let links = self.drivers.links.iter().flat_map(|links| links.statuses());
+        let stopping = self.stopping.load(Ordering::Relaxed);
         let status = StoreStatus {
             store: Some(wire::Store { synced_version: self.drivers.version.current().target, ..self.record.clone() }),
             regions: replicas.len() as u64,
@@ -430,7 +436,8 @@ impl Heartbeat {
             capacity_bytes: disk.capacity_bytes,
             available_bytes: disk.available_bytes,
             boot_id: self.membership.boot_id(),
-            stopping: self.stopping.load(Ordering::Relaxed),
+            stopping,
+            serves_clients: !stopping && !self.record.sql_address.is_empty(),
             snapshots: Some(self.store.snapshots()),
             slow_score: self.store.slow_score(),
             room: self.store.disk_room() as i32,

@@ -222,10 +222,22 @@ impl Situation<'_> {
         // A store that PD has retired by itself could still return.
         let is_gone = record.state() == StoreState::Removed && record.replaced_at.is_empty();
         match (self.cluster.replicas_on(store), self.cluster.led_by(store).count()) {
+            (0, 0) if removes && self.awaits_clients(store) => {
+                NextStep::Wait("the store is empty, and its node lets its clients leave".to_owned())
+            }
             (0, 0) if removes && !is_gone => NextStep::RemoveStore(store),
             (0, 0) => NextStep::End(Ok(Vec::new())),
             (replicas, leaders) => NextStep::Wait(format!("{replicas} replicas and {leaders} leaderships are left")),
         }
+    }
+
+    /// Returns whether only the clients of its node keep a draining store from being removed. The other nodes ignore a
+    /// removed one, so its sessions would miss table locks and notifications.
+    pub fn awaits_clients(&self, store: StoreId) -> bool {
+        self.cluster.store(store).is_some_and(|record| record.state() == StoreState::Draining)
+            && self.cluster.serves_clients(self.now, store)
+            && !awaits_first_reports(self.cluster, self.now)
+            && self.cluster.replicas_on(store) == 0
     }
 
     /// Returns the next step of raising the cluster version from `active` to `target`.

@@ -54,6 +54,7 @@ impl Service {
             removed,
             may_replace: is_admitted && replacement::is_given_up(&state.cluster, store),
             awaits_rebuild: succession::awaits_rebuild(&state.cluster, address),
+            awaits_removal: is_admitted && state.awaits_removal(now, store),
             safe_point,
             version: Some(state.version),
             settings: Some(state.settings_in_force()),

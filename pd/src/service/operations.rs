@@ -94,6 +94,12 @@ impl State {
         holds::yields_to_hold(plan) && plan.regions().any(|id| is_held(id) || self.operations.will_hold(id))
     }
 
+    /// Returns whether an operation removes `store` as soon as the clients of its node have left.
+    pub(super) fn awaits_removal(&self, now: ClockReading, store: StoreId) -> bool {
+        let removes = |operation: &Operation| matches!(operation.goal, Some(Goal::RemoveStore(id)) if id == store.0);
+        self.operations.running().any(removes) && self.situation(now).awaits_clients(store)
+    }
+
     fn situation(&self, now: ClockReading) -> Situation<'_> {
         Situation { cluster: &self.cluster, operators: &self.operators, rules: &self.rules, now }
     }
