@@ -278,6 +278,11 @@ impl Node {
     pub fn is_store_address(&self, address: &str) -> bool {
         self.book.stores().into_iter().any(|store| self.book.address(store).as_deref() == Some(address))
     }
+    /// Returns the gRPC addresses of the stores that were not removed from the cluster.
+    pub fn member_addresses(&self) -> Vec<String> {
+        let addresses = self.book.stores().into_iter().filter_map(|store| self.book.address(store));
+        addresses.filter(|address| self.book.has_member_at(address)).collect()
+    }
     /// Returns this node's cluster and store, once the store runs. Never waits for the disk.
     pub fn running_store(&self) -> Option<(ClusterId, StoreId)> {
         self.running.get().map(|running| (running.cluster, running.sender.store))

@@ -53,6 +53,8 @@ pub enum Feature {
     PausedJobs,
     /// The operations and holds of administrators among PD's durable records.
     StoredOperations,
+    /// The option `proxy` of a login rule.
+    ProxyRules,
 }
 
 impl Feature {
@@ -67,6 +69,7 @@ impl Feature {
             | Feature::TableClaims
             | Feature::XidLogs
             | Feature::NamedRows
+            | Feature::ProxyRules
             | Feature::PausedJobs
             | Feature::StoredOperations
             | Feature::EncryptedSource
@@ -82,6 +85,7 @@ impl Feature {
         match self {
             Feature::ClusterSettings => "a setting of the cluster",
             Feature::PlacedStorage => "placing new storage",
+            Feature::ProxyRules => "the option proxy of a login rule",
             Feature::PortSecret => "a secret between nodes",
             Feature::PasswordUnderTrust => "a password before that of a superuser",
             Feature::PastPrivilege => "the privilege to read the past",

@@ -16,7 +16,12 @@ use anyhow::{Context, bail, ensure};
 use catalog::{CatalogSnapshot, store::ids::InitialCounters};
 use clap::Args;
 use pg::collation::DatabaseLocale;
-use platform::{DEFAULT_LISTEN, key_source::KeySource, tls::TlsFiles};
+use platform::{
+    DEFAULT_LISTEN,
+    key_source::KeySource,
+    proxy_protocol::{self, Balancers, IpNet},
+    tls::TlsFiles,
+};
 use proto::{
     placement::is_label_word,
     settings::{ClusterSettings, Setting},
@@ -84,6 +89,9 @@ pub struct StartOptions {
     /// The maximum number of sessions; more are refused with SQLSTATE 53300 [default: 1000]
     #[arg(long, value_name = "N")]
     pub max_connections: Option<usize>,
+    /// The load balancers whose connections to the SQL port begin with a header of the PROXY protocol [default: none]
+    #[arg(long, value_name = "CIDR,…", value_delimiter = ',', value_parser = proxy_protocol::parse_network)]
+    pub proxy_protocol_from: Option<Vec<IpNet>>,
     /// The locale of a new cluster, such as en_US.UTF-8: that of its built-in databases, and of each database that names
     /// none. Give every founder the same; a cluster that exists keeps its own [default: text sorts by its bytes]
     #[arg(long, value_name = "NAME", value_parser = parse_locale)]
@@ -280,6 +288,8 @@ pub struct NodeSettings {
     pub container: Option<container::Environment>,
     /// The maximum number of SQL sessions.
     pub max_connections: usize,
+    /// The load balancers that name their clients to the SQL port.
+    pub balancers: Balancers,
     /// The number of regions for user tables that a new cluster starts with.
     pub user_regions: u32,
     /// The locale that a new cluster starts with, if the flag names one.
@@ -453,6 +463,7 @@ impl StartOptions {
             join: self.join.unwrap_or_default(),
             container: is_container.then(container::Environment::of_process).transpose()?,
             max_connections,
+            balancers: Balancers::new(self.proxy_protocol_from.unwrap_or_default()),
             user_regions,
             locale: self.locale,
             placement: Placement::from_options(self.placement)?,
@@ -493,7 +504,8 @@ pub fn resolve(flag: &str, text: &str) -> anyhow::Result<SocketAddr> {
     addresses.next().with_context(|| format!("{flag} {text:?} has no address"))
 }
 
-fn check_address(flag: &str, text: &str, lowest_port: u16) -> anyhow::Result<()> {
+/// Fails unless `text` has the form `host:port`, with at least `lowest_port`. The host need not exist.
+pub fn check_address(flag: &str, text: &str, lowest_port: u16) -> anyhow::Result<()> {
     let is_host = |host: &str| !host.is_empty() && host.chars().all(|c| c.is_alphanumeric() || "-_.:[]%".contains(c));
     let port = text.rsplit_once(':').filter(|(host, _)| is_host(host)).and_then(|(_, p)| p.parse::<u16>().ok());
     ensure!(port.is_some_and(|p| p >= lowest_port), "{flag} {text:?} is not HOST:PORT");

@@ -561,6 +561,7 @@ fn sql_listener(
         tls,
         tls_required: settings.security.sql_tls_required,
         message_bytes: settings.memory.messages(),
+        balancers: settings.balancers.clone(),
     };
     Ok(SqlListener::new(config, tasks.clone()))
 }

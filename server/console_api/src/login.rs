@@ -102,7 +102,7 @@ fn sql_node(console: &Console) -> Result<&Arc<SqlNode>, ApiError> {
 
 fn login_request<'a>(user: &'a str, database: &'a str, peer: &'a Peer) -> LoginRequest<'a> {
     let certificate = peer.subject.as_ref().map(|subject| subject.name.as_str());
-    LoginRequest { user, database, address: peer.address.ip(), tls: peer.tls, certificate }
+    LoginRequest { user, database, address: peer.address.ip(), tls: peer.tls, certificate, is_proxied: false }
 }
 
 fn request_secrets<'a>(head: &RequestHead<'a>) -> Option<Secrets<'a>> {

@@ -184,7 +184,14 @@ impl Client {
 
     fn login_request<'a>(&'a self, user: &'a str, database: &'a str) -> LoginRequest<'a> {
         let address = self.permit.address.ip();
-        LoginRequest { user, database, address, tls: self.has_tls, certificate: self.certificate.as_deref() }
+        LoginRequest {
+            user,
+            database,
+            address,
+            tls: self.has_tls,
+            certificate: self.certificate.as_deref(),
+            is_proxied: false,
+        }
     }
 
     /// Authenticates the client and opens a session. Returns its token. Fails like a login on the SQL port.

@@ -111,6 +111,10 @@ impl Descriptors {
     pub fn kv_clients(self, max_connections: usize) -> usize {
         self.parts(3) + self.spare_quarter(max_connections)
     }
+    /// Connections of proxies that carry no session. They count as links.
+    pub fn proxies(self) -> usize {
+        self.parts(2)
+    }
     /// gRPC connections of administrators.
     pub fn administrators(self) -> usize {
         self.parts(1)

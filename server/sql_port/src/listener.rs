@@ -85,6 +85,8 @@ pub struct ListenerConfig {
     pub tls_required: bool,
     /// The memory that all sessions together may use for reading large protocol messages, in bytes.
     pub message_bytes: usize,
+    /// The load balancers that name their clients by the PROXY protocol.
+    pub balancers: platform::proxy_protocol::Balancers,
 }
 
 /// The shutdown phase of the process, as sessions see it. The phases are in their order.
@@ -92,7 +94,9 @@ pub struct ListenerConfig {
 pub enum Phase {
     /// The port accepts new connections and serves its sessions.
     Serving,
-    /// Sessions end as soon as they are outside a transaction.
+    /// No session begins. Those that can move to another node do so between transactions, and the others are served.
+    Moving,
+    /// Sessions that cannot move end as soon as they are outside a transaction.
     Draining,
     /// All remaining sessions are terminated, even those in a transaction.
     Closing,
@@ -233,15 +237,16 @@ impl SqlListener {
 
     /// Waits up to `grace` for sessions to end, and then terminates the rest with SQLSTATE 57P01 (admin shutdown).
     pub async fn drain(&self, grace: Duration) {
-        self.tasks.close();
         if tokio::time::timeout(grace, self.end_sessions(Phase::Draining)).await.is_err() {
             let _ = tokio::time::timeout(CLOSING_GRACE, self.end_sessions(Phase::Closing)).await;
         }
     }
 
-    /// Enters a phase of the shutdown, and waits until all connections have ended.
-    async fn end_sessions(&self, phase: Phase) {
-        self.phase.send_replace(phase);
+    /// Enters a phase of the shutdown, unless a later one has begun, and waits until all connections have ended.
+    /// Cancel-safe.
+    pub async fn end_sessions(&self, phase: Phase) {
+        self.tasks.close();
+        self.phase.send_modify(|current| *current = phase.max(*current));
         self.relay.shut_down_hosted_sessions(None, phase);
         if phase == Phase::Closing
             && let Some(gateway) = self.gateway()

@@ -110,6 +110,7 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
         address,
         tls: client_info.tls.is_some(),
         certificate: client_info.certificate.as_deref(),
+        is_proxied: false,
     };
     let permit = &client_info.permit;
     let verifier = match required_credential(gateway, &applicant, permit.address, permit.local_address).await? {

@@ -47,7 +47,7 @@ use tonic::{Request, Status, service::Interceptor, transport::server::Connected}
 
 use super::{frames, kv_turns::TurnQueue, protection::Protection, services::handle_frame};
 
-/// The maximum number of gRPC connections for each certificate role (client, admin, node). The limits are separate so
+/// The maximum number of gRPC connections for each certificate role (proxy, client, admin, node). The limits are separate so
 /// that clients cannot crowd out nodes, which need several connections to each other.
 const CONNECTIONS: usize = 2048;
 /// The maximum number of connections that have no role's slot yet.
@@ -85,11 +85,12 @@ impl Caller {
 
 /// The connections that each role may have, by its number, with how many they are in all.
 #[derive(Clone)]
-struct Slots([(Arc<Semaphore>, usize); 3]);
+struct Slots([(Arc<Semaphore>, usize); 4]);
 
 impl Slots {
     fn new(descriptors: Descriptors, max_connections: usize) -> Self {
-        let mut counts = [CONNECTIONS; 3];
+        let mut counts = [CONNECTIONS; 4];
+        counts[CertificateRole::Proxy as usize] = CONNECTIONS.min(descriptors.proxies());
         counts[CertificateRole::Client as usize] = CONNECTIONS.min(descriptors.kv_clients(max_connections));
         counts[CertificateRole::Admin as usize] = CONNECTIONS.min(descriptors.administrators());
         Slots(counts.map(|count| (Arc::new(Semaphore::new(count)), count)))
@@ -311,7 +312,8 @@ async fn handshake(stream: impl Socket + 'static, protection: &Protection) -> io
     };
 
     let accepted = tls.accept(stream, tls::GRPC).await?;
-    let subject = accepted.subject.ok_or_else(|| io::Error::other("the client has shown no certificate"))?;
+    let subject =
+        accepted.subject.or(accepted.proxy).ok_or_else(|| io::Error::other("the client has shown no certificate"))?;
     Ok((Box::new(accepted.stream), subject))
 }
 

@@ -20,6 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Returns a configuration with limits that no test reaches by accident.
 pub fn patient() -> ListenerConfig {
     ListenerConfig {
+        balancers: Default::default(),
         max_connections: 50,
         reserved_connections: 0,
         startup_deadline: PATIENCE,

@@ -34,7 +34,7 @@ pub struct CertOptions {
     /// How long the certificate is valid [default: 3650days for the CA, otherwise 730days]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_validity)]
     valid_for: Option<Duration>,
-    /// Replaces an existing node or client certificate, to renew it. A running node reloads the files automatically.
+    /// Replaces an existing certificate of a node, a proxy or a client, to renew it. A running node reloads the files automatically.
     #[arg(long, global = true)]
     overwrite: bool,
     #[command(subcommand)]
@@ -50,6 +50,13 @@ enum CertCommand {
     #[command(name = "create-node")]
     Node {
         /// All names and IP addresses by which nodes and clients reach the node, without ports.
+        #[arg(required = true)]
+        hosts: Vec<String>,
+    },
+    /// Writes proxy.crt and proxy.key, which allow `flaredb proxy` to relay clients, and nothing else.
+    #[command(name = "create-proxy")]
+    Proxy {
+        /// All names and IP addresses by which clients reach the proxy, without ports.
         #[arg(required = true)]
         hosts: Vec<String>,
     },
@@ -77,6 +84,7 @@ pub fn run(options: CertOptions) -> anyhow::Result<()> {
             return write_pair(&ca, &CertificateAndKey::authority(options.valid_for.unwrap_or(CA_VALIDITY))?);
         }
         CertCommand::Node { hosts } => (CertificateRole::Node, "node", &hosts[..], "node".to_owned()),
+        CertCommand::Proxy { hosts } => (CertificateRole::Proxy, "proxy", &hosts[..], "proxy".to_owned()),
         CertCommand::Client { name, admin } => (
             if *admin { CertificateRole::Admin } else { CertificateRole::Client },
             name.as_str(),

@@ -120,6 +120,9 @@ impl CatalogChanges {
         if self.configuration.as_ref().is_some_and(|change| change.allows_record) {
             features.push(Feature::ClusterSettings);
         }
+        if self.configuration.as_ref().is_some_and(|change| change.edited.has_proxy_rules()) {
+            features.push(Feature::ProxyRules);
+        }
         if self.put_objects.iter().flat_map(|object| &object.statements).any(|text| has_named_row(text)) {
             features.push(Feature::NamedRows);
         }

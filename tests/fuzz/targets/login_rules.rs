@@ -26,7 +26,8 @@ libfuzzer_sys::fuzz_target!(|input: &str| {
     }
 
     let address = [10, 0, 0, 1].into();
-    let request = rules::LoginRequest { user: "ann", database: "shop", address, tls: true, certificate: None };
+    let request =
+        rules::LoginRequest { user: "ann", database: "shop", address, tls: true, certificate: None, is_proxied: false };
     for rule in rules::parse(input).unwrap_or_default() {
         rule.matches(&request, |role| role == "staff");
     }

@@ -46,7 +46,7 @@ impl CertificateAndKey {
         Ok(CertificateAndKey { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
     }
 
-    /// Issues a certificate signed by this CA. Only a node certificate can authenticate a server, and only for `hosts`.
+    /// Issues a certificate signed by this CA. Only that of a node or a proxy can authenticate a server, for `hosts`.
     pub fn issue(
         &self,
         role: CertificateRole,
@@ -70,7 +70,7 @@ impl CertificateAndKey {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if role == CertificateRole::Node {
+        if matches!(role, CertificateRole::Node | CertificateRole::Proxy) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
 

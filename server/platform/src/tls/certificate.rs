@@ -8,6 +8,8 @@ use std::{fmt, io};
 /// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CertificateRole {
+    /// The certificate is that of `flaredb proxy`. It may relay clients, who log in themselves, and use no service.
+    Proxy,
     /// Of the gRPC services, the certificate may use only the public KV service. This is the default, for a certificate
     /// that names no role.
     Client,
@@ -21,6 +23,7 @@ pub enum CertificateRole {
 impl fmt::Display for CertificateRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            CertificateRole::Proxy => "proxy",
             CertificateRole::Client => "client",
             CertificateRole::Admin => "admin",
             CertificateRole::Node => "node",
@@ -49,7 +52,7 @@ impl Subject {
         };
         Some(Subject {
             name: subject.iter_common_name().next().and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned(),
-            role: [CertificateRole::Node, CertificateRole::Admin]
+            role: [CertificateRole::Node, CertificateRole::Admin, CertificateRole::Proxy]
                 .into_iter()
                 .find(is_named)
                 .unwrap_or(CertificateRole::Client),

@@ -20,6 +20,7 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, ensure};
+use base64::{Engine, engine::general_purpose::STANDARD};
 use parking_lot::Mutex;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -104,8 +105,13 @@ type FileVersion = (u64, u64, i64, i64);
 pub struct AcceptedConnection<S> {
     /// The established TLS stream.
     pub stream: server::TlsStream<S>,
-    /// The subject of the client's verified certificate, if it presented one.
+    /// The subject of the client's verified certificate, if it presented one. That of a proxy identifies no user, and
+    /// does not count.
     pub subject: Option<Subject>,
+    /// The subject of the client's verified certificate, if that is a proxy's.
+    pub proxy: Option<Subject>,
+    /// The server's certificate, in DER.
+    pub own_certificate: Vec<u8>,
     /// The SCRAM channel binding to the server's certificate.
     pub binding: ScramServerAuth,
 }
@@ -146,8 +152,10 @@ impl Tls {
         config.alpn_protocols = vec![protocol.to_vec()];
         let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
 
-        let subject = stream.get_ref().1.peer_certificates().and_then(|chain| Subject::of(chain.first()?));
-        Ok(AcceptedConnection { stream, subject, binding: loaded.channel_binding.clone() })
+        let mut subject = stream.get_ref().1.peer_certificates().and_then(|chain| Subject::of(chain.first()?));
+        let proxy = subject.take_if(|subject| subject.role == certificate::CertificateRole::Proxy);
+        let own_certificate = loaded.chain[0].to_vec();
+        Ok(AcceptedConnection { stream, subject, proxy, own_certificate, binding: loaded.channel_binding.clone() })
     }
 
     /// Performs the client side of a TLS handshake with the gRPC port at `address`. The server must present a node
@@ -319,13 +327,23 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     let mut client = client.with_root_certificates(roots.clone()).with_client_cert_resolver(identity);
     client.alpn_protocols = vec![GRPC.to_vec()];
 
-    let mut binding = ScramServerAuth::new();
-    if !chain.first().is_some_and(has_hash_for_binding) {
+    let binding = channel_binding(&chain[0]);
+    if !binding.supports_channel_binding() {
         tracing::info!("SCRAM-SHA-256-PLUS is not offered, because of the algorithm that has signed this certificate");
-    } else if let Err(error) = binding.configure_certificate(pem::read(certificate)?.as_bytes()) {
-        tracing::info!(%error, "SCRAM-SHA-256-PLUS is not offered with this certificate");
     }
     Ok(LoadedConfig { server, sql_server, client: Arc::new(client), channel_binding: binding, chain, roots })
+}
+
+/// Returns the SCRAM channel binding to a server's certificate, which is in DER. It is off if that allows none.
+pub fn channel_binding(certificate: &[u8]) -> ScramServerAuth {
+    let mut binding = ScramServerAuth::new();
+    if has_hash_for_binding(certificate) {
+        let pem = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(certificate));
+        if let Err(error) = binding.configure_certificate(pem.as_bytes()) {
+            tracing::debug!(%error, "a certificate allows no channel binding");
+        }
+    }
+    binding
 }
 
 /// Returns the cryptography of all TLS connections.
@@ -336,7 +354,7 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
 
 /// Returns whether `pgwire` and clients agree on the hash of `certificate` to which SCRAM binds. For other signatures,
 /// such as Ed25519, `pgwire` takes SHA-256, while libpq chooses the binding if it is offered, and then fails.
-fn has_hash_for_binding(certificate: &CertificateDer<'_>) -> bool {
+fn has_hash_for_binding(certificate: &[u8]) -> bool {
     let signatures = [
         oid_registry::OID_PKCS1_SHA1WITHRSA,
         oid_registry::OID_PKCS1_SHA256WITHRSA,

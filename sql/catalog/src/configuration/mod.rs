@@ -156,6 +156,11 @@ impl Configuration {
         self.login_rules.is_some()
     }
 
+    /// Returns whether a login rule has the option `proxy`.
+    pub(crate) fn has_proxy_rules(&self) -> bool {
+        self.login_rules.iter().flatten().flatten().any(|rule| rule.trusts_proxy)
+    }
+
     /// Returns the login rules; `None` selects the default ones.
     pub fn login_rules(&self) -> SqlResult<Option<&[Rule]>> {
         self.login_rules.as_ref().map(|rules| rules.as_deref().map_err(SqlError::clone)).transpose()

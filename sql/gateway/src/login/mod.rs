@@ -114,7 +114,7 @@ pub(crate) fn required_credential(
     applicant: &LoginRequest<'_>,
     now_us: i64,
 ) -> SqlResult<RequiredCredential> {
-    let LoginRequest { user, database, address, tls, certificate } = *applicant;
+    let LoginRequest { user, database, address, tls, certificate, is_proxied } = *applicant;
     let refused = |message: &str| SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).fatal();
     let encryption = if tls { "SSL encryption" } else { "no encryption" };
     let client = format!("host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
@@ -139,6 +139,11 @@ pub(crate) fn required_credential(
         (_, Some(_), None) => Err(refused("connection requires a valid client certificate")),
         (_, Some(ClientCert::VerifyFull), Some(name)) if !identities.contains(name) => {
             Err(refused(&format!("certificate authentication failed for user \"{user}\"")))
+        }
+        // The default rule trusts only on a node without certificates, where a proxy has a node's rights anyway.
+        (Method::Trust | Method::Cert, ..) if is_proxied && !rule.trusts_proxy && configuration.has_login_rules() => {
+            Err(refused(&format!("the login rule for {client} does not hold through a proxy"))
+                .with_hint("Add the option proxy=allow to the rule, or connect to a node."))
         }
         (Method::Trust, ..) => Ok(RequiredCredential::None),
         (Method::Cert, ..) => Ok(RequiredCredential::Certificate),
@@ -252,6 +257,7 @@ mod tests {
             address: [127, 0, 0, 1].into(),
             tls: false,
             certificate: None,
+            is_proxied: false,
         };
 
         assert!(

@@ -99,7 +99,14 @@ mod tests {
         let stored = parse_stored_rules(text).unwrap();
         for (user, is_admitted) in [("app_1", false), ("a\"b", false), ("app_123", true), ("ab", true)] {
             let address = [127, 0, 0, 1].into();
-            let applicant = rules::LoginRequest { user, database: "postgres", address, tls: false, certificate: None };
+            let applicant = rules::LoginRequest {
+                user,
+                database: "postgres",
+                address,
+                tls: false,
+                certificate: None,
+                is_proxied: false,
+            };
             let rule = stored.iter().find(|rule| rule.matches(&applicant, |_: &str| false)).unwrap();
             assert_eq!(rule.method == Method::Trust, is_admitted, "{user}");
         }

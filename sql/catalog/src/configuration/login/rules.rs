@@ -62,6 +62,8 @@ pub struct Rule {
     pub client_cert: Option<ClientCert>,
     /// The `map` option: the user map that connects the client's identity with roles.
     pub map: Option<String>,
+    /// The option `proxy=allow`: whether a rule that asks for no credential also holds for the clients of a proxy.
+    pub trusts_proxy: bool,
     /// The identity provider of the methods `oauth` and `ldap`.
     pub provider: Option<Provider>,
     /// The options besides `clientcert` as `name=value`, for display. The bind password is masked.
@@ -90,6 +92,8 @@ pub struct LoginRequest<'a> {
     pub tls: bool,
     /// The common name of the client's verified certificate.
     pub certificate: Option<&'a str>,
+    /// Whether the address, TLS and the certificate are only what `flaredb proxy` has reported.
+    pub is_proxied: bool,
 }
 
 fn invalid_rule(message: impl Into<String>) -> BadRule {
@@ -215,6 +219,13 @@ impl Rule {
         let has_identity = matches!(method, Method::Cert | Method::OAuth);
         let map = if has_identity { options.remove("map").map(str::to_owned) } else { None };
 
+        let is_unchallenged = matches!(method, Method::Trust | Method::Cert);
+        let proxy = if is_unchallenged { options.remove("proxy") } else { None };
+        if proxy.is_some_and(|value| value != "allow") {
+            return Err(invalid_rule("the option \"proxy\" takes only the value \"allow\""));
+        }
+        let trusts_proxy = proxy.is_some();
+
         let provider = match method {
             Method::OAuth => Some(Provider::OAuth(OAuth::parse(&mut options).map_err(BadRule::Invalid)?)),
             Method::Ldap => Some(Provider::Ldap(Ldap::parse(&mut options).map_err(BadRule::Invalid)?)),
@@ -224,7 +235,19 @@ impl Rule {
             return Err(BadRule::Unsupported(format!("the option \"{name}\" in this login rule")));
         }
 
-        Ok(Rule { line, tls, databases, users, network, method, client_cert, map, provider, shown_options })
+        Ok(Rule {
+            line,
+            tls,
+            databases,
+            users,
+            network,
+            method,
+            client_cert,
+            map,
+            trusts_proxy,
+            provider,
+            shown_options,
+        })
     }
 
     /// Whether the rule is for this client. `is_member` says whether the client's role is a member of a role.
@@ -258,7 +281,14 @@ mod tests {
     #[test]
     fn a_rule_matches_by_all_of_its_fields() {
         let address = "::ffff:10.1.2.3".parse().unwrap();
-        let applicant = LoginRequest { user: "postgres", database: "my shop", address, tls: true, certificate: None };
+        let applicant = LoginRequest {
+            user: "postgres",
+            database: "my shop",
+            address,
+            tls: true,
+            certificate: None,
+            is_proxied: false,
+        };
         for (rule, matches) in [
             ("host all all all trust # every client", true),
             ("hostssl a, \"my shop\" +postgres 10.0.0.0/8 md5", true),
@@ -295,6 +325,8 @@ mod tests {
             ("host all all all trust\nhost \"all all all reject", false),
             ("host all all db.example trust", true),
             ("host all all all radius", true),
+            ("host all all all trust proxy=yes", false),
+            ("host all all all md5 proxy=allow", true),
             ("host all all all trust map=people", true),
             ("host all all all ldap ldapserver=a", false),
             ("host all all all ldap ldapserver=a ldapprefix=cn= ldapbasedn=o=b", false),
