@@ -50,7 +50,11 @@ pub(crate) mod prepared;
 mod strong;
 mod weak;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use catalog::{
@@ -64,7 +68,7 @@ use kv::{CommitOptions, CommitTsFloor, Instant, OnLocked, RowLock, RowLockMode, 
 use parking_lot::Mutex;
 
 use self::prepared::PreparedTransactions;
-use crate::config::GatewayConfig;
+use crate::{backend::Backend, config::GatewayConfig};
 
 pub use self::weak::WeakLockRequest;
 
@@ -86,6 +90,8 @@ pub struct TableLocks {
     catalog: Arc<LeasedCatalog>,
     session_id: SessionId,
     database: u32,
+    /// The session that gets the notices. A prepared transaction has none.
+    backend: Weak<Backend>,
     state: Mutex<State>,
 }
 
@@ -128,8 +134,14 @@ impl TableLockRequest {
 
 impl TableLocks {
     /// Creates the empty lock set of a new session.
-    pub fn new(config: GatewayConfig, catalog: Arc<LeasedCatalog>, me: SessionId, database: u32) -> Arc<Self> {
-        Arc::new(TableLocks { config, catalog, session_id: me, database, state: Mutex::default() })
+    pub fn new(
+        config: GatewayConfig,
+        catalog: Arc<LeasedCatalog>,
+        me: SessionId,
+        database: u32,
+        backend: Weak<Backend>,
+    ) -> Arc<Self> {
+        Arc::new(TableLocks { config, catalog, session_id: me, database, backend, state: Mutex::default() })
     }
 
     /// Creates the holder that stands for a prepared transaction.
@@ -139,7 +151,7 @@ impl TableLocks {
         record: &PreparedRecord,
     ) -> Arc<Self> {
         let holder = SessionId { gateway: record.start_ts, pid: PREPARED_PID };
-        Self::new(config.clone(), Arc::clone(catalog), holder, record.database)
+        Self::new(config.clone(), Arc::clone(catalog), holder, record.database, Weak::new())
     }
 
     fn relation(&self, oid: u32) -> RelationId {

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult, SqlState},
     store::prepared::{PREPARED_PID, PreparedRecord},
     table_locks::{
         Mode, Modes,
@@ -47,6 +47,8 @@ impl Drop for AcquireGuard<'_> {
 struct AckRoundResult {
     /// Whether every gateway that may be alive has acknowledged.
     all_acknowledged: bool,
+    /// Whether one that has not acknowledged has not answered either.
+    has_silent_gateway: bool,
     /// The start timestamps of the transactions that still hold conflicting locks on the table.
     in_the_way: Vec<Timestamp>,
 }
@@ -64,6 +66,8 @@ enum AttemptOutcome {
 const MAX_YIELDS: usize = 2;
 /// How long a lock request waits before queueing again, after it has left the queue to break a deadlock.
 const YIELD_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
+/// How long a node must have been silent before the client is told that its lock waits for it.
+const SILENCE_NOTICE_AFTER: std::time::Duration = std::time::Duration::from_secs(2);
 
 impl TableLocks {
     /// Takes a strong (DDL) table lock for the transaction `txn`. Returns `false` if a NOWAIT request would have to
@@ -284,6 +288,8 @@ impl TableLocks {
         let mut acknowledged = BTreeSet::new();
         let mut poll_interval = FIRST_LOOK;
         let mut in_the_way = Vec::new();
+        let mut all_answered_at = clock.now();
+        let mut has_explained = false;
 
         loop {
             let began = clock.now();
@@ -293,6 +299,14 @@ impl TableLocks {
                 Err(kv::Error::Deadlock(deadlock)) => return Ok(AttemptOutcome::Deadlock(deadlock)),
                 Err(error) => return Err(error.into()),
             };
+
+            if !round.has_silent_gateway {
+                all_answered_at = clock.now();
+            } else if !has_explained && clock.now().since(all_answered_at) >= SILENCE_NOTICE_AFTER {
+                self.explain_silence(table);
+                has_explained = true;
+            }
+
             if round.all_acknowledged {
                 return Ok(AttemptOutcome::Granted);
             }
@@ -306,6 +320,16 @@ impl TableLocks {
             }
             poll_interval = LOOK;
             in_the_way = round.in_the_way;
+        }
+    }
+
+    /// Tells the log and the client that the lock on `table` waits for a node that does not answer.
+    fn explain_silence(&self, table: u32) {
+        tracing::info!(table, pid = self.session_id.pid, "a table lock waits for the lease of a silent node");
+        if let Some(backend) = self.backend.upgrade() {
+            let message = "the table lock had to wait for a node that does not answer";
+            let detail = "Such a node may use the table until its lease ends, which takes up to 10 s.";
+            backend.notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message).with_detail(detail));
         }
     }
 
@@ -371,10 +395,12 @@ impl TableLocks {
         let (answers, live, local_answer) = join3(self.config.client.call_back(request), live, local_answer).await;
 
         let mut in_the_way = Vec::new();
+        let mut answered = BTreeSet::new();
         let remote_answers = answers?.into_iter().filter(|answer| answer.gateway_id != self.session_id.gateway);
         for answer in remote_answers.chain([local_answer]) {
             let conflicts = |used: &&TableUse| Modes::from_bits(used.modes as u8).exclude_any(awaited);
             let conflicting: Vec<&TableUse> = answer.uses.iter().filter(conflicts).collect();
+            answered.insert(answer.gateway_id);
             if conflicting.is_empty() {
                 acknowledged.insert(answer.gateway_id);
             }
@@ -383,8 +409,9 @@ impl TableLocks {
             );
         }
 
-        let all_acknowledged = live?.iter().all(|gateway| acknowledged.contains(gateway));
-        Ok(AckRoundResult { all_acknowledged, in_the_way })
+        let missing = Vec::from_iter(live?.into_iter().filter(|gateway| !acknowledged.contains(gateway)));
+        let has_silent_gateway = missing.iter().any(|gateway| !answered.contains(gateway));
+        Ok(AckRoundResult { all_acknowledged: missing.is_empty(), has_silent_gateway, in_the_way })
     }
 
     /// Makes a prepared transaction a holder of `table` beside its session, which has the same `modes` until this returns.

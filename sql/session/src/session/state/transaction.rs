@@ -219,8 +219,14 @@ impl Transaction {
     /// Creates the idle state of a new session.
     pub(crate) fn new(gateway: &Gateway, catalog: &Arc<LeasedCatalog>, backend: &Arc<Backend>) -> Self {
         let session_id = SessionId { gateway: gateway.id(), pid: backend.pid };
-        let tables = TableLocks::new(gateway.config().clone(), Arc::clone(catalog), session_id, backend.database.id);
         let database = backend.database.id;
+        let tables = TableLocks::new(
+            gateway.config().clone(),
+            Arc::clone(catalog),
+            session_id,
+            database,
+            Arc::downgrade(backend),
+        );
         let counters = table::counters::SessionCounters::new(gateway.node_counters(), database);
 
         Transaction {
