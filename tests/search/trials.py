@@ -26,6 +26,8 @@ FAULTS = (
     ("copies --runs 2 --seed {seed}", 80),
     ("damage --runs 5 --seed {seed}", 80),
     ("large-writes --seconds 45 --restores 1 --seed {seed}", 150),
+    ("maintenance --parts unnoticed --steps restart --idle 200 --kills 1", 150),
+    ("maintenance --parts kills --rounds 2", 90),
     ("outbox --runs 2", 60),
     ("backups --rounds 20 --seed {seed}", 120),
     ("point-in-time --seconds 40 --restores 3 --seed {seed}", 110),
