@@ -10,6 +10,8 @@ fn main() {
         .boxed(".flaredb.v1.Mutation.row_end")
         .boxed(".flaredb.v1.PrewriteRequest.sorted")
         .boxed(".flaredb.v1.LockedRow.row_end")
+        .boxed(".flaredb.v1.RowLocksRequest.moved_locks")
+        .boxed(".flaredb.v1.RowLocksRequest.pack")
         .boxed(".flaredb.v1.ScanRequest.nearest")
         .boxed(".flaredb.v1.GetRequest.lookup")
         .boxed(".flaredb.v1.ScanSpansRequest.lookup")

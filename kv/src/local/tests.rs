@@ -295,7 +295,7 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
             start_ts: start_ts.0,
             action: RowLocksAction::Check as i32,
             keys: vec![b("a")],
-            granted: Some(proto::wire::RowLockPlace { region_id: 2, term }),
+            granted: Some(proto::wire::RowLockPlace { region_id: 2, term, version: 1 }),
             ..Default::default()
         };
         let answer = send(kv_request::Body::RowLocks(request));

@@ -81,7 +81,7 @@ impl From<proto::wire::RowLockPlace> for LockScope {
 
 impl From<LockScope> for proto::wire::RowLockPlace {
     fn from(scope: LockScope) -> Self {
-        Self { region_id: scope.region.0, term: scope.term.0 }
+        Self { region_id: scope.region.0, term: scope.term.0, version: 0 }
     }
 }
 

@@ -628,7 +628,7 @@ impl RequestContext<'_> {
                 Either::Left((None, _)) | Either::Right(_) => None,
             },
         };
-        reply_with_body(Body::RowLocks(RowLocksResponse { held: true, locks: Vec::new(), error: deadlock }))
+        reply_with_body(Body::RowLocks(RowLocksResponse { held: true, error: deadlock, ..Default::default() }))
     }
 }
 
