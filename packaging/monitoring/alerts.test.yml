@@ -351,17 +351,36 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'flaredb_certificate_expiry_timestamp_seconds{job="flaredb",instance="a"}', values: 864000x60}
-      - {series: 'flaredb_certificate_expiry_timestamp_seconds{job="flaredb",instance="b"}', values: 8640000x60}
+      - {series: 'flaredb_certificate_expiry_timestamp_seconds{job="flaredb",instance="a",certificate="ca"}', values: 1800x60}
+      - {series: 'flaredb_certificate_expiry_warning{job="flaredb",instance="a",certificate="ca"}', values: 1x60}
+      - {series: 'flaredb_certificate_expiry_timestamp_seconds{job="flaredb",instance="b",certificate="node"}', values: 86400x60}
+      - {series: 'flaredb_certificate_expiry_warning{job="flaredb",instance="b",certificate="node"}', values: 0x60}
     alert_rule_test:
       - {alertname: FlareDBCertificateExpiring, eval_time: 9m}
       - alertname: FlareDBCertificateExpiring
         eval_time: 20m
         exp_alerts:
-          - exp_labels: {job: flaredb, instance: a, severity: warning}
+          - exp_labels: {job: flaredb, instance: a, certificate: ca, severity: warning}
             exp_annotations:
-              summary: The certificate of a expires within 30 days.
-              description: Renew it with flaredb cert create-node --overwrite. The node needs no restart.
+              summary: The ca certificate of a expires soon.
+              description: Its log has the date, the file and how to renew it. The node needs no restart.
+      - {alertname: FlareDBCertificateExpiring, eval_time: 35m}
+
+  # The scrapes fail from the certificate's end at 10m until its renewal at 41m.
+  - interval: 1m
+    input_series:
+      - series: 'flaredb_certificate_expiry_timestamp_seconds{job="flaredb",instance="a",certificate="node"}'
+        values: 600x10 stale _x29 8640000x20
+    alert_rule_test:
+      - {alertname: FlareDBCertificateExpired, eval_time: 10m}
+      - alertname: FlareDBCertificateExpired
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, certificate: node, severity: critical}
+            exp_annotations:
+              summary: The node certificate of a has expired.
+              description: New connections fail. Renew it before any node restarts.
+      - {alertname: FlareDBCertificateExpired, eval_time: 45m}
 
   - interval: 1m
     input_series:

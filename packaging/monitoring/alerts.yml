@@ -277,12 +277,21 @@ groups:
           description: Check flaredb restore --follow and the source's backups. The view flaredb.standby shows the error.
 
       - alert: FlareDBCertificateExpiring
-        expr: flaredb_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        expr: flaredb_certificate_expiry_warning > 0 and flaredb_certificate_expiry_timestamp_seconds >= time()
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires within 30 days."
-          description: Renew it with flaredb cert create-node --overwrite. The node needs no restart.
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires soon."
+          description: Its log has the date, the file and how to renew it. The node needs no restart.
+
+      # An expired certificate fails the scrapes too, so this rule looks back.
+      - alert: FlareDBCertificateExpired
+        expr: last_over_time(flaredb_certificate_expiry_timestamp_seconds[1d]) < time()
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has expired."
+          description: New connections fail. Renew it before any node restarts.
 
       - alert: FlareDBReleasesMixed
         expr: count by (job) (count by (job, release) (flaredb_build_info)) > 1

@@ -163,6 +163,7 @@ async fn get_readiness(State(server): State<Arc<Server>>) -> impl IntoResponse {
     let read_error = server.storage.damage.read_errors().recent();
     let body = body + &read_error.map(|reason| format!("the disk fails reads: {reason}\n")).unwrap_or_default();
     let body = body + &task_notes(&server.tasks);
+    let body = body + &server.certificates().readiness_notes();
     server.readiness().map(|()| body).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))
 }
 

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use console_api::replication_status;
+use platform::tls::expiry::{Expiry, Urgency};
 use prometheus::{Counter, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector};
 use proto::wire::StoreState;
 use web_console::replication::{ReplicationStatus, SLOT_STATES, SUBSCRIPTION_STATES};
@@ -31,6 +32,7 @@ pub fn exposition(server: &Server) -> String {
 
 fn render(scrape: ScrapeRegistry, server: &Server) -> String {
     add_process_metrics(&scrape, server);
+    add_certificate_metrics(&scrape, &server.certificates().expiries());
     add_task_metrics(&scrape, &server.tasks.standing().statuses());
     add_job_metrics(&scrape, server);
     add_statement_metrics(&scrape, server);
@@ -88,9 +90,6 @@ fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
 
     let help = "Time by which writes were delayed because compaction or a follower was behind.";
     scrape.counter("write_delay_milliseconds_total", help, service.map_or(0, kv::Service::write_delay_ms));
-    if let Some(subject) = server.tls.as_ref().and_then(|tls| tls.subject()) {
-        scrape.gauge("certificate_expiry_timestamp_seconds", "When node.crt expires.", subject.expires as u64);
-    }
 
     scrape.gauge("sql_sessions", "Open sessions.", server.sql_listener.open_sessions() as u64);
     scrape.counter("sql_connections_total", "Connections accepted.", load(&counters.connections));
@@ -98,6 +97,16 @@ fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
     scrape.counter("sql_errors_total", "Statements that failed.", load(&counters.errors));
     scrape.counter("raft_messages_dropped_total", "Raft messages that found no room.", server.streams.dropped());
     scrape.gauge("background_tasks", "Background tasks that run.", server.tasks.len() as u64);
+}
+
+fn add_certificate_metrics(scrape: &ScrapeRegistry, expiries: &[Expiry]) {
+    let ends = Vec::from_iter(expiries.iter().map(|expiry| (vec![expiry.kind.name()], expiry.not_after)));
+    scrape.gauges("certificate_expiry_timestamp_seconds", "When a certificate expires.", &["certificate"], &ends);
+
+    let is_due = |expiry: &Expiry| u64::from(expiry.urgency != Urgency::Valid);
+    let warnings = Vec::from_iter(expiries.iter().map(|expiry| (vec![expiry.kind.name()], is_due(expiry))));
+    let help = "1 if a certificate expires soon or has expired.";
+    scrape.gauges("certificate_expiry_warning", help, &["certificate"], &warnings);
 }
 
 fn add_task_metrics(scrape: &ScrapeRegistry, tasks: &[kv::supervisor::TaskStatus]) {

@@ -34,7 +34,10 @@ use platform::{
     descriptors::{self, Descriptors},
     preauth_limit,
     relay::Routes,
-    tls::Tls,
+    tls::{
+        Tls,
+        expiry::{self, Certificates},
+    },
 };
 use proto::StoreId;
 use raftstore::StoreConfig;
@@ -244,6 +247,7 @@ impl Server {
             tasks: tasks.clone(),
             advertise: settings.advertise.clone(),
             has_tls: tls.is_some(),
+            certificates: Certificates::new(tls.clone(), sql_listener.config().tls.clone()),
             data_dir: settings.data_dir.clone(),
             memory_limit_bytes: settings.memory.bytes(),
             cpus: settings.placement.cpus,
@@ -307,7 +311,14 @@ impl Server {
         self.tasks.spawn_restartable("statement probe", move || probed.clone().probe());
         let logged = self.sql_listener.clone();
         self.tasks.spawn_restartable("log of lock waits", move || logged.clone().log_lock_waits());
+        let certificates = self.certificates();
+        self.tasks.spawn_restartable(expiry::TASK_NAME, move || certificates.clone().watch());
         console_api::start_recording(&self.console);
+    }
+
+    /// The certificates that the node presents on its ports.
+    pub fn certificates(&self) -> Certificates {
+        Certificates::new(self.tls.clone(), self.sql_listener.config().tls.clone())
     }
 
     fn serve_sql_port(&self, port: TcpListener) {

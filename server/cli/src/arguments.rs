@@ -5,9 +5,9 @@
 
 use std::{
     any::TypeId,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ffi::OsString,
-    fs,
+    fmt, fs,
     path::{Path, PathBuf},
 };
 
@@ -19,6 +19,8 @@ use crate::{Cli, paths};
 
 /// The flag that names the config file.
 const CONFIG: &str = "config";
+/// The only key that takes effect in a running node.
+const LOG: &str = "log";
 /// The only key whose value may be a table.
 const LABELS: &str = "labels";
 /// Flags that say the same thing in different ways. One of them on the command line replaces all of them in the file.
@@ -31,14 +33,73 @@ pub fn parse(mut arguments: Vec<OsString>) -> anyhow::Result<Cli> {
     let matches = command.clone().get_matches_from(&arguments);
     paths::check_all(&command, &matches)?;
 
+    let mut config_file = None;
     if let Some(start) = command.find_subcommand("start")
         && let Some(given) = matches.subcommand_matches("start")
         && let Some(path) = given.get_one::<PathBuf>(CONFIG)
     {
         let flags = read_file(path, start, given).with_context(|| format!("config file {}", path.display()))?;
-        arguments.extend(flags.into_iter().map(OsString::from));
+        arguments.extend(flags.iter().map(OsString::from));
+        config_file = Some(ConfigFile { path: path.clone(), start: start.clone(), given: given.clone(), flags });
     }
-    Ok(Cli::parse_from(arguments))
+
+    let mut cli = Cli::parse_from(arguments);
+    if let crate::Command::Start(start) = &mut cli.command {
+        start.config_file = config_file;
+    }
+    Ok(cli)
+}
+
+/// The config file, as the process has read it at its start.
+pub(crate) struct ConfigFile {
+    path: PathBuf,
+    start: Command,
+    /// The command line, which overrules the file.
+    given: ArgMatches,
+    /// The flags that came from the file, each as `--KEY=VALUE`.
+    flags: Vec<String>,
+}
+
+impl fmt::Debug for ConfigFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConfigFile").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+/// What the config file says now.
+pub(crate) struct ConfigChanges {
+    /// The value of `--log`, where empty means the default. `None` if the command line has one.
+    pub log_filter: Option<String>,
+    /// The other keys whose values differ from those at the start.
+    pub awaiting_restart: Vec<String>,
+}
+
+impl ConfigFile {
+    /// Reads the file again. Fails if a start would refuse one of its keys.
+    pub fn read_again(&self) -> anyhow::Result<ConfigChanges> {
+        let name = format!("config file {}", self.path.display());
+        // A pipe would be empty now, or block.
+        ensure!(self.path.is_file(), "{name} is missing, or is no regular file");
+        let flags = read_file(&self.path, &self.start, &self.given).context(name)?;
+
+        let before = values_by_key(&self.flags);
+        let now = values_by_key(&flags);
+        let keys = BTreeSet::from_iter(before.keys().chain(now.keys()).copied());
+        let changed = keys.into_iter().filter(|key| *key != LOG && before.get(key) != now.get(key));
+        let awaiting_restart = changed.map(str::to_owned).collect();
+
+        let is_filter_given = self.given.value_source(LOG) == Some(ValueSource::CommandLine);
+        let filter = now.get(LOG).map(|values| values.concat()).unwrap_or_default();
+        Ok(ConfigChanges { log_filter: (!is_filter_given).then_some(filter), awaiting_restart })
+    }
+}
+
+fn values_by_key(flags: &[String]) -> BTreeMap<&str, Vec<&str>> {
+    let mut values: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (key, value) in flags.iter().filter_map(|flag| flag.trim_start_matches('-').split_once('=')) {
+        values.entry(key).or_default().push(value);
+    }
+    values
 }
 
 /// Returns the flags of the config file at `path`, except for those that the command line has `given`.
@@ -157,7 +218,7 @@ mod tests {
         for name in start.get_arguments().filter_map(Arg::get_long).filter(|name| *name != CONFIG) {
             let is_taken =
                 |value: &&str| start.clone().try_get_matches_from(["start", &format!("--{name}={value}")]).is_ok();
-            let values = ["20", "true", "1GiB", "json", "zone=a", "en_US.UTF-8", "8-8"];
+            let values = ["20", "true", "1GiB", "json", "zone=a", "en_US.UTF-8", "8-8", "10.0.0.0/8"];
             let value = values.into_iter().find(is_taken).expect(name);
 
             let from_file = parse_with(format!("{name} = '{value}'"), &[]);
@@ -171,6 +232,26 @@ mod tests {
         let file = "log = 'debug'\njoin = ['a:1', 'b:1']\nencryption-key-file = 'k'";
         let flags = ["--log=info", "--join=c:1", "--encryption-key-command=c"];
         assert_eq!(parse_with(file, &flags), parse_with("", &flags));
+    }
+
+    #[test]
+    fn a_second_reading_gives_the_log_filter_and_names_the_other_changes() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("flaredb.toml");
+        let read_again = |text: &str, flags: &[&str]| {
+            fs::write(&path, "log = 'warn'\ncpus = 1\njoin = ['a:1']").unwrap();
+            let line = ["flaredb", "start", "--config", path.to_str().unwrap()];
+            let cli = parse(line.iter().chain(flags).map(OsString::from).collect()).unwrap();
+            let crate::Command::Start(start) = cli.command else { panic!("another command") };
+
+            fs::write(&path, text).unwrap();
+            let changes = start.config_file.as_ref().unwrap().read_again().unwrap();
+            format!("{:?} {}", changes.log_filter, changes.awaiting_restart.join(" "))
+        };
+
+        assert_eq!(read_again("log = 'debug'\ncpus = 1\njoin = ['a:1']", &[]), "Some(\"debug\") ");
+        assert_eq!(read_again("join = ['a:1', 'b:1']\ninsecure = true", &[]), "Some(\"\") cpus insecure join");
+        assert_eq!(read_again("log = 'debug'\njoin = ['a:1']", &["--log=info", "--cpus=2"]), "None ");
     }
 
     #[test]

@@ -1,11 +1,14 @@
-//! SIGHUP, which log rotation sends: a node opens its audit log and its certificates again, and goes on.
+//! SIGHUP, which log rotation and `systemctl reload` send: a node reads its files again, and goes on.
 //!
-//! Login rules and settings need no signal, because they are part of the catalog. Flags are read only at the start.
+//! Each file is taken by itself, and one that is broken leaves its former content in use. Of the config file, only the
+//! log filter can change in a running node. Login rules and settings need no signal, because they are part of the
+//! catalog. The master key changes only by `ctl encryption rotate-master-key`: a signal that comes every night must not
+//! seal the data keys with a file that somebody is just editing.
 
-use server::process::Server;
+use server::{process::Server, rpc::protection::Protection};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::logging::AuditWriter;
+use crate::{arguments::ConfigFile, logging::Logs};
 
 /// Listens for SIGHUP.
 pub struct Hangups(Signal);
@@ -25,13 +28,50 @@ impl Hangups {
     }
 }
 
-/// Opens the node's audit log and certificates again. What cannot be opened stays as it was.
-pub fn reopen_files(server: &Server, audit_log: &AuditWriter) {
-    tracing::info!("SIGHUP: the audit log and the certificates are opened again");
-    if let Err(error) = audit_log.reopen() {
-        tracing::error!(error = format!("{error:#}"), "the audit log stays in the file that it had");
+/// What SIGHUP reads again in any process that serves clients.
+pub struct Reloadable {
+    /// The running logs.
+    pub logs: Logs,
+    /// The config file with which the process was started.
+    pub config_file: Option<ConfigFile>,
+}
+
+impl Reloadable {
+    /// Reads the config file again, and reopens the audit log.
+    pub fn reload(&self) {
+        if let Some(file) = &self.config_file
+            && let Err(error) = self.apply(file)
+        {
+            tracing::error!(error = format!("{error:#}"), "the config file is refused, and all stays as it was");
+        }
+
+        tracing::info!("SIGHUP: the logs, certificates and tokens are opened again");
+        if let Err(error) = self.logs.reopen_audit_log() {
+            tracing::error!(error = format!("{error:#}"), "the audit log stays in the file that it had");
+        }
     }
-    for tls in server.tls.iter().chain(&server.sql_listener.config().tls) {
-        tls.reload();
+
+    /// Like [`Reloadable::reload`], and reads the certificates and the token of a node again.
+    pub fn reload_node(&self, server: &Server) {
+        self.reload();
+        server.certificates().reload();
+        if let Protection::Secret(secret, _) = &server.protection
+            && let Err(error) = secret.reload_metrics_token()
+        {
+            tracing::error!(error = format!("{error:#}"), "the token for the metrics stays as it was");
+        }
+    }
+
+    fn apply(&self, file: &ConfigFile) -> anyhow::Result<()> {
+        let changes = file.read_again()?;
+        if let Some(filter) = &changes.log_filter {
+            self.logs.set_filter(filter)?;
+        }
+
+        if !changes.awaiting_restart.is_empty() {
+            let keys = changes.awaiting_restart.join(", ");
+            tracing::warn!(keys, "keys of the config file have changed, and take effect only after a restart");
+        }
+        Ok(())
     }
 }

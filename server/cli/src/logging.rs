@@ -18,10 +18,11 @@ use parking_lot::RwLock;
 use platform::telemetry;
 use server::diagnostics::RecentLog;
 use tracing_subscriber::{
-    EnvFilter, Layer,
+    EnvFilter, Layer, Registry,
     filter::{LevelFilter, Targets},
     fmt,
     layer::SubscriberExt,
+    reload,
     util::SubscriberInitExt,
 };
 
@@ -56,7 +57,7 @@ pub enum LogFormat {
 
 /// Where audit lines go: a file, or else standard error. Clones share the file.
 #[derive(Clone)]
-pub struct AuditWriter(Option<Arc<AuditFile>>);
+struct AuditWriter(Option<Arc<AuditFile>>);
 
 struct AuditFile {
     path: PathBuf,
@@ -73,14 +74,6 @@ impl AuditWriter {
         let Some(path) = path else { return Ok(AuditWriter(None)) };
         let file = RwLock::new(open_for_appending(path)?);
         Ok(AuditWriter(Some(Arc::new(AuditFile { path: path.to_owned(), file }))))
-    }
-
-    /// Sends all further lines to the file that now has the log's name. If that fails, they go to the former one.
-    pub fn reopen(&self) -> anyhow::Result<()> {
-        let Some(log) = &self.0 else { return Ok(()) };
-        let file = open_for_appending(&log.path)?;
-        *log.file.write() = file;
-        Ok(())
     }
 }
 
@@ -122,14 +115,39 @@ fn parse_filter(text: &str) -> anyhow::Result<EnvFilter> {
     Ok(EnvFilter::try_new(directives.join(","))?)
 }
 
-/// Installs the global logger, and returns the audit log. It fails if called twice in a process.
-pub fn start(options: &LogOptions) -> anyhow::Result<AuditWriter> {
-    let filter = parse_filter(&options.log).with_context(|| format!("--log {:?}", options.log))?;
+/// Returns the filter of the lines on standard error, for a value of `--log`.
+fn line_filter(text: &str) -> anyhow::Result<EnvFilter> {
+    let filter = parse_filter(text).with_context(|| format!("--log {text:?}"))?;
     // Always let the SQL statement log through: SQL settings turn it on and off, not the `--log` filter.
-    let filter =
-        if options.log.contains(SQL_LOG) { filter } else { filter.add_directive(format!("{SQL_LOG}=info").parse()?) };
+    let filter = if text.contains(SQL_LOG) { filter } else { filter.add_directive(format!("{SQL_LOG}=info").parse()?) };
     // Audit lines have a layer of their own, which no filter turns off.
-    let filter = filter.add_directive(format!("{AUDIT_LOG}=off").parse()?);
+    Ok(filter.add_directive(format!("{AUDIT_LOG}=off").parse()?))
+}
+
+/// What can be changed in the running logs.
+pub struct Logs {
+    filter: reload::Handle<EnvFilter, Registry>,
+    audit_log: AuditWriter,
+}
+
+impl Logs {
+    /// Replaces the filter by another value of `--log`. If that is invalid, the former one stays.
+    pub fn set_filter(&self, text: &str) -> anyhow::Result<()> {
+        Ok(self.filter.reload(line_filter(text)?)?)
+    }
+
+    /// Sends all further audit lines to the file that now has the log's name. If that fails, they go to the former one.
+    pub fn reopen_audit_log(&self) -> anyhow::Result<()> {
+        let Some(log) = &self.audit_log.0 else { return Ok(()) };
+        let file = open_for_appending(&log.path)?;
+        *log.file.write() = file;
+        Ok(())
+    }
+}
+
+/// Installs the global logger. It fails if called twice in a process.
+pub fn start(options: &LogOptions) -> anyhow::Result<Logs> {
+    let (filter, filter_handle) = reload::Layer::<EnvFilter, Registry>::new(line_filter(&options.log)?);
 
     let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
     let lines = match options.log_format {
@@ -149,7 +167,7 @@ pub fn start(options: &LogOptions) -> anyhow::Result<AuditWriter> {
     }
 
     tracing_subscriber::registry().with(layers).try_init().context("logging is already started")?;
-    Ok(audit_log)
+    Ok(Logs { filter: filter_handle, audit_log })
 }
 
 #[cfg(test)]

@@ -13,9 +13,10 @@ use server::{
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
+    arguments::ConfigFile,
     banner::{self, Ports},
-    hangup::{self, Hangups},
-    logging::{self, AuditWriter, LogOptions},
+    hangup::{Hangups, Reloadable},
+    logging::{self, LogOptions},
 };
 
 /// Says what a node's secret does not close yet.
@@ -34,13 +35,15 @@ pub struct StartCommand {
     /// A TOML file with settings, whose keys are the flags' names. Unknown keys are refused.
     #[arg(long, value_name = "FILE.toml")]
     config: Option<PathBuf>,
+    #[arg(skip)]
+    pub(crate) config_file: Option<ConfigFile>,
     #[command(flatten)]
     log: LogOptions,
 }
 
 /// Runs the node until it shuts down.
 pub fn run(command: StartCommand) -> anyhow::Result<()> {
-    let audit_log = logging::start(&command.log)?;
+    let reloadable = Reloadable { logs: logging::start(&command.log)?, config_file: command.config_file };
     let settings = command.options.check_join_in(command.config.as_deref())?.settle()?;
     let data_dir = settings.data_dir.clone();
     let runtime = runtime()?;
@@ -48,7 +51,7 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
     // Loading the catalog analyses stored definitions, which may be too deep for the stack of the main thread.
     let outcome = thread::scope(|scope| -> anyhow::Result<()> {
         let builder = thread::Builder::new().name("node".to_owned()).stack_size(pg::stack::THREAD_STACK_BYTES);
-        let node = builder.spawn_scoped(scope, || runtime.block_on(run_node(settings, audit_log)))?;
+        let node = builder.spawn_scoped(scope, || runtime.block_on(run_node(settings, reloadable)))?;
         node.join().unwrap_or_else(|panic| resume_unwind(panic))
     });
     match outcome.as_ref().err().and_then(|error| Restart::after_failed_start(error, &data_dir)) {
@@ -57,7 +60,7 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn run_node(settings: NodeSettings, audit_log: AuditWriter) -> anyhow::Result<()> {
+async fn run_node(settings: NodeSettings, reloadable: Reloadable) -> anyhow::Result<()> {
     let mut signals = ShutdownSignals::listen()?;
     let hangups = Hangups::listen()?;
 
@@ -79,7 +82,7 @@ async fn run_node(settings: NodeSettings, audit_log: AuditWriter) -> anyhow::Res
     let reason = tokio::select! {
         failure = serve => return failure,
         () = signals.asked() => None,
-        reason = hangups.on_each(|| hangup::reopen_files(&server, &audit_log)) => reason,
+        reason = hangups.on_each(|| reloadable.reload_node(&server)) => reason,
         reason = server.node.must_end() => Some(reason),
         restart = set_aside::sound_predecessor(&server) => restart.execute(&server.settings.data_dir),
         (restart, may_drain) = server.storage.restart_needed() => {

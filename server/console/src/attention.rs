@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cluster::{RegionView, Snapshot, StoreView},
     history::History,
+    wire::CertificateWarning,
 };
 
 /// The console warns about a disk with less free space than this, in percent of its size.
@@ -63,6 +64,12 @@ pub fn findings(snapshot: &Snapshot, history: &History, activity: Result<Activit
         Activity::default()
     });
 
+    // A store that cannot be reached counts too, because its certificate may be the reason.
+    for store in &snapshot.stores {
+        let warnings = history.latest(store.id).into_iter().flat_map(|sample| &sample.certificates);
+        findings.extend(warnings.map(|warning| certificate_finding(store.id, warning, snapshot.at_ms)));
+    }
+
     if snapshot.unconfirmed_jump_ms > 0 {
         let seconds = snapshot.unconfirmed_jump_ms.div_ceil(1000);
         let text = format!(
@@ -105,6 +112,17 @@ pub fn findings(snapshot: &Snapshot, history: &History, activity: Result<Activit
 
     findings.sort_by_key(|finding| finding.severity);
     findings
+}
+
+fn certificate_finding(store: u64, warning: &CertificateWarning, now_ms: u64) -> Finding {
+    const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+    let days_left = warning.not_after_ms.checked_sub(now_ms).map(|left_ms| left_ms.div_ceil(DAY_MS));
+    let (severity, state) = match days_left {
+        None => (Severity::Critical, "has expired".to_owned()),
+        Some(0 | 1) => (Severity::Warning, "expires within a day".to_owned()),
+        Some(days) => (Severity::Warning, format!("expires within {days} days")),
+    };
+    Finding { severity, text: format!("Store {store}: {} {state}", warning.name), page: "stores" }
 }
 
 fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
@@ -152,7 +170,7 @@ fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::test_snapshot;
+    use crate::{cluster::test_snapshot, wire::Sample};
 
     fn texts(snapshot: &Snapshot, activity: Activity) -> Vec<String> {
         findings(snapshot, &History::default(), Ok(activity)).into_iter().map(|finding| finding.text).collect()
@@ -180,6 +198,24 @@ mod tests {
         let texts = texts(&snapshot, Activity::default());
         assert!(texts[0].starts_with("Store 2 has lost its data directory"), "{texts:?}");
         assert_eq!(texts[1..], ["Store 1 is not encrypted, although others are"]);
+    }
+
+    #[test]
+    fn a_certificate_is_reported_before_and_after_its_end() {
+        let warning = CertificateWarning { name: "the CA's certificate".into(), not_after_ms: 200_000_000 };
+        let mut history = History::default();
+        history.push(2, Sample { certificates: vec![warning], ..Sample::default() });
+
+        for (now_ms, severity, state) in [
+            (0, Severity::Warning, "expires within 3 days"),
+            (199_000_000, Severity::Warning, "expires within a day"),
+            (200_000_001, Severity::Critical, "has expired"),
+        ] {
+            let found = findings(&test_snapshot(now_ms, &[1]), &history, Ok(Activity::default()));
+            assert_eq!(found.len(), 1);
+            assert_eq!(found[0].severity, severity);
+            assert_eq!(found[0].text, format!("Store 2: the CA's certificate {state}"));
+        }
     }
 
     #[test]

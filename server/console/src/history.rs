@@ -17,6 +17,8 @@ const POINTS_MAX: u64 = 180;
 const FIRST_LATENCY_BOUND: f64 = 0.000_05;
 /// The number of latency buckets with a bound. The last bound is 26 s, and one more bucket counts all slower statements.
 const LATENCY_BOUNDS: usize = 20;
+/// The maximum number of certificates in a sample: the node's, the SQL port's and the CA's.
+const CERTIFICATES_MAX: usize = 3;
 
 /// The upper bounds of the latency buckets, in seconds.
 pub fn latency_bounds() -> Vec<f64> {
@@ -96,6 +98,7 @@ impl History {
     /// samples exist after its clock was set back.
     pub fn push(&mut self, store: u64, mut sample: Sample) {
         sample.latency_counts.truncate(LATENCY_BOUNDS + 1);
+        sample.certificates.truncate(CERTIFICATES_MAX);
         let samples = self.0.entry(store).or_default();
         samples.truncate(samples.partition_point(|stored_sample| stored_sample.at_ms < sample.at_ms));
         if samples.len() == SAMPLES_MAX {

@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use platform::{
     channels::Channels,
     clock::{SystemClock, Tasks},
-    tls::certificate::Subject,
+    tls::{certificate::Subject, expiry::Certificates},
 };
 use sql_port::SqlListener;
 use tokio::sync::Semaphore;
@@ -74,6 +74,8 @@ pub struct Host {
     pub advertise: String,
     /// Whether the node has a certificate. The console then requires HTTPS.
     pub has_tls: bool,
+    /// The certificates about whose end the console warns.
+    pub certificates: Certificates,
     /// The node's data directory.
     pub data_dir: PathBuf,
     /// The memory limit of the process, in bytes.

@@ -13,13 +13,14 @@ use kv::{Clock, Instant, MonotonicClock};
 use platform::{
     clock::{SystemClock, cpu_probe, on_thread},
     memory,
+    tls::expiry::Urgency,
 };
 use prometheus::core::Metric;
 use sql_port::Phase;
 use tokio::time::timeout;
 use web_console::{
     history::SAMPLE_MS,
-    wire::{ListSamplesRequest, Sample, samples_client::SamplesClient},
+    wire::{CertificateWarning, ListSamplesRequest, Sample, samples_client::SamplesClient},
 };
 
 use crate::Console;
@@ -86,6 +87,12 @@ fn written_bytes() -> Option<u64> {
     counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok())
 }
 
+fn certificate_warnings(console: &Console) -> Vec<CertificateWarning> {
+    let due = console.host.certificates.expiries().into_iter().filter(|expiry| expiry.urgency != Urgency::Valid);
+    due.map(|expiry| CertificateWarning { name: expiry.kind.to_string(), not_after_ms: expiry.not_after * 1000 })
+        .collect()
+}
+
 /// Takes a sample of this node at each multiple of [`SAMPLE_MS`], until the node drains.
 pub(super) async fn run_local_sampler(console: Arc<Console>) {
     let cpu = cpu_probe(console.host.cpus);
@@ -103,6 +110,7 @@ pub(super) async fn run_local_sampler(console: Arc<Console>) {
             resident_bytes: memory::ResidentMemory::now().anonymous_bytes as u64,
             memory_limit_bytes: console.host.memory_limit_bytes as u64,
             disk_available_bytes: disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+            certificates: certificate_warnings(&console),
             ..totals.sample_since(&before)
         };
         before = totals;

@@ -82,6 +82,7 @@ EXEMPT = {
         "transaction id issuers",
     ),
     "A request for a chart does the same work, so no client can tell when it has run.": ("console collector",),
+    "It only logs, and only when a certificate is near its end.": ("certificate expiry",),
     "It serves logins by token, which need an issuer that this program lacks.": ("keys of token issuers",),
     "It is no task, but the count of the failures of one-time work.": ("short tasks",),
 }

@@ -28,6 +28,7 @@ use std::{
 };
 
 use anyhow::Context;
+use parking_lot::RwLock;
 use tokio::{net::TcpStream, time::timeout};
 
 use self::token::Token;
@@ -44,7 +45,7 @@ pub const METRICS_TOKEN_FILE: &str = "METRICS_TOKEN";
 /// What a running node demands of its callers.
 pub struct PortSecret {
     secret: Token,
-    metrics_token: Token,
+    metrics_token: RwLock<Token>,
     /// The absolute path of the secret's file.
     path: PathBuf,
     /// The addresses at which callers may reach the gRPC port; never empty.
@@ -70,7 +71,15 @@ impl PortSecret {
         // as ::1 for localhost, and anybody may listen there.
         let proxy = advertise.to_socket_addrs().into_iter().flatten().filter(|address| address.port() != listen.port());
         let addresses = [listen].into_iter().chain(proxy).collect();
-        Ok(PortSecret { secret, metrics_token, path, addresses })
+        Ok(PortSecret { secret, metrics_token: RwLock::new(metrics_token), path, addresses })
+    }
+
+    /// Reads the token for the metrics again. If that fails, the former one stays in use.
+    pub fn reload_metrics_token(&self) -> anyhow::Result<()> {
+        let path = self.path.with_file_name(METRICS_TOKEN_FILE);
+        let (token, _) = Token::read(&path).with_context(|| path.display().to_string())?;
+        *self.metrics_token.write() = token;
+        Ok(())
     }
 
     /// Returns whether the value of an `Authorization` header has the secret.
@@ -80,7 +89,7 @@ impl PortSecret {
 
     /// Returns whether the value of an `Authorization` header has the secret or the token for the metrics.
     pub fn opens_metrics(&self, authorization: &str) -> bool {
-        self.opens_all(authorization) || self.metrics_token.is_bearer_of(authorization)
+        self.opens_all(authorization) || self.metrics_token.read().is_bearer_of(authorization)
     }
 }
 

@@ -6,6 +6,7 @@
 pub mod authority;
 pub mod certificate;
 pub mod chain;
+pub mod expiry;
 pub mod pem;
 mod refusals;
 mod signature;
@@ -37,7 +38,7 @@ use tokio_rustls::{
 };
 use x509_parser::{oid_registry, x509::X509Version};
 
-use self::{certificate::Subject, chain::Authorities, sql_clients::SqlClientVerifier};
+use self::{certificate::Subject, chain::Authorities, expiry::Validity, sql_clients::SqlClientVerifier};
 
 /// The first byte that a TLS client sends (the record type "handshake"). It tells TLS from plaintext, because no
 /// plaintext protocol of a node begins with it.
@@ -96,6 +97,10 @@ struct LoadedConfig {
     channel_binding: ScramServerAuth,
     chain: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
+    /// The validity of the certificate of `chain` that expires first.
+    validity: Option<Validity>,
+    /// The validity of the CA that has signed `chain`, if the file of CAs has it.
+    issuer_validity: Option<Validity>,
 }
 
 /// Identifies a file's version, to detect changes: inode, size, and time of the last change in seconds and nanoseconds.
@@ -207,7 +212,10 @@ impl Tls {
                     }
                     current.1 = Arc::new(config);
                 }
-                Err(error) => tracing::warn!(%error, "the last good certificate stays in use"),
+                Err(error) => {
+                    let certificate = self.files.certificate.display();
+                    tracing::warn!(%certificate, %error, "the last good certificate stays in use");
+                }
             }
         }
         current.1.clone()
@@ -318,6 +326,9 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     let unfit = |error: rustls::Error| unfit_pair(error.into());
     let server = server_config(verifier.clone(), identity.clone()).map_err(unfit)?;
 
+    let validity = Validity::of_chain(&chain);
+    let issuer_validity = Validity::of_issuer(&chain, &trusted);
+
     let algorithms = provider.signature_verification_algorithms;
     let authorities = Authorities { roots: trusted, revocation_lists: Vec::new(), algorithms };
     let sql_verifier = Arc::new(SqlClientVerifier { version_3: verifier, authorities });
@@ -331,7 +342,8 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     if !binding.supports_channel_binding() {
         tracing::info!("SCRAM-SHA-256-PLUS is not offered, because of the algorithm that has signed this certificate");
     }
-    Ok(LoadedConfig { server, sql_server, client: Arc::new(client), channel_binding: binding, chain, roots })
+    let client = Arc::new(client);
+    Ok(LoadedConfig { server, sql_server, client, channel_binding: binding, chain, roots, validity, issuer_validity })
 }
 
 /// Returns the SCRAM channel binding to a server's certificate, which is in DER. It is off if that allows none.

@@ -1,5 +1,6 @@
 //! The command line as a newcomer or a test suite uses it: defaults, free ports, and units.
 
+mod certificate_expiry;
 mod container;
 mod first_password;
 mod hangup;
@@ -74,6 +75,15 @@ impl Process {
         let stdout = self.stdout();
         let fields = stdout.lines().next().and_then(|line| line.strip_prefix("ready ")).expect(&stdout);
         fields.split(' ').find_map(|field| field.strip_prefix(name)?.strip_prefix('=')).expect(fields).to_owned()
+    }
+
+    /// Fetches a page of the HTTP port with a bearer token. Fails unless the status is 200.
+    fn get(&self, path: &str, token: &str) -> anyhow::Result<String> {
+        let mut curl = Command::new("curl");
+        curl.args(["-qfsS", "--noproxy", "*", "--max-time", "20", "-H", &format!("Authorization: Bearer {token}")]);
+        let output = curl.arg(format!("http://{}/{path}", self.address("http"))).output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
     }
 
     /// Logs in without a password.
