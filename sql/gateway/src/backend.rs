@@ -12,7 +12,10 @@ mod xid;
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use bytes::Bytes;
@@ -20,6 +23,7 @@ use catalog::{
     Database,
     error::{SqlError, SqlState},
 };
+use memory::Account;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -28,11 +32,14 @@ use crate::{
     advisory::SessionAdvisoryLocks,
     cancel::CancelToken,
     client_queues::{NoticeQueue, NotificationQueue},
+    config::Startup,
     notification::{Notification, PendingNotifications},
     resources::SessionResources,
     sequence::Sequences,
 };
+pub(crate) use activity::MigratableActivity;
 pub use registry::Backends;
+pub(crate) use registry::pids_of;
 pub use slots::SlotClaim;
 
 /// The `tracing` target of the log lines that settings such as `log_statement` turn on. These lines may contain
@@ -68,6 +75,10 @@ pub struct Backend {
     inbox: (Mutex<NotificationQueue>, Notify),
     notices: Mutex<NoticeQueue>,
     activity: Mutex<Activity>,
+    /// Whether another gateway may have a copy of the session, because of a move that is not decided yet.
+    is_migrating: AtomicBool,
+    /// Whether another session has asked for this one's end.
+    has_terminate_signal: AtomicBool,
 }
 
 /// How a session's client has connected.
@@ -84,6 +95,58 @@ struct ClientConnection {
 }
 
 impl Backend {
+    /// Creates the shared state of a session that begins at `now_us`.
+    pub(crate) fn new(
+        pid: u32,
+        (startup, role, database): (&Startup, u32, Database),
+        resources: SessionResources,
+        sequences: Sequences,
+        advisory: Arc<SessionAdvisoryLocks>,
+        now_us: u64,
+    ) -> Self {
+        Backend {
+            pid,
+            user: startup.user.clone(),
+            role,
+            database,
+            sequences: Arc::new(sequences),
+            advisory,
+            cancel: CancelToken::with_account(Account::of_session(Arc::clone(resources.memory()))),
+            inbox: (Mutex::new(NotificationQueue::new(resources.memory())), Notify::new()),
+            resources,
+            client: ClientConnection {
+                address: startup.client_address.clone(),
+                server_address: startup.server_address.clone(),
+                is_replication: startup.is_replication,
+                is_subscription_worker: startup.is_subscription_worker,
+                is_internal: startup.is_internal,
+                system_user: startup.system_user.clone(),
+                cancel_key: OnceLock::new(),
+            },
+            started_us: now_us,
+            noted_settings: Mutex::default(),
+            pending: Mutex::default(),
+            notices: Mutex::default(),
+            activity: Mutex::new(Activity::new(now_us)),
+            is_migrating: AtomicBool::new(false),
+            has_terminate_signal: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns whether another gateway may have a copy of the session, because of a move that is not decided yet.
+    pub fn is_migrating(&self) -> bool {
+        self.is_migrating.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_migrating(&self, is_migrating: bool) {
+        self.is_migrating.store(is_migrating, Ordering::Release);
+    }
+
+    /// Returns whether another session has asked for this one's end.
+    pub(crate) fn has_terminate_signal(&self) -> bool {
+        self.has_terminate_signal.load(Ordering::Acquire)
+    }
+
     /// Returns the session's advisory locks.
     pub fn advisory(&self) -> &Arc<SessionAdvisoryLocks> {
         &self.advisory
@@ -122,6 +185,11 @@ impl Backend {
     /// Sets the secret that a CancelRequest must present. Only the first call has an effect.
     pub fn set_secret(&self, secret: Bytes) {
         let _ = self.client.cancel_key.set(secret);
+    }
+
+    /// Returns the secret that a CancelRequest must present.
+    pub(crate) fn secret(&self) -> Option<&Bytes> {
+        self.client.cancel_key.get()
     }
 
     /// Returns a channel's name qualified with the session's database.
@@ -163,6 +231,11 @@ impl Backend {
     /// Takes the queued notifications. They are sent to the client only between transactions.
     pub fn take_notifications(&self) -> Vec<Notification> {
         self.inbox.0.lock().take()
+    }
+
+    /// Returns the queued notifications, and leaves them queued.
+    pub(crate) fn queued_notifications(&self) -> Vec<Notification> {
+        self.inbox.0.lock().as_slice().to_vec()
     }
 
     /// Queues a notice that a function raised, for the client.

@@ -71,7 +71,7 @@ impl kv::GatewayService for Gateway {
                 GatewayResponse::default()
             }
             Some(Body::Signal(signal)) => {
-                GatewayResponse { signalled: self.backends.signal(&signal), ..GatewayResponse::default() }
+                GatewayResponse { signalled: self.backends.signal(&signal).is_some(), ..GatewayResponse::default() }
             }
             Some(Body::Counters(request)) if request.analysed_oid != 0 => {
                 let counters = self.node_counters().of(request.database_id);

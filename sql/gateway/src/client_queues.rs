@@ -52,6 +52,11 @@ impl NotificationQueue {
         true
     }
 
+    /// Returns the notifications oldest first.
+    pub fn as_slice(&self) -> &[Notification] {
+        &self.notifications
+    }
+
     /// Empties the queue, and returns the notifications oldest first.
     pub fn take(&mut self) -> Vec<Notification> {
         self.memory.set(0);

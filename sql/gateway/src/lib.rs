@@ -10,6 +10,7 @@
 //! | [`prepared`] | prepared transactions |
 //! | [`xids`] | transaction ids, and which of them a snapshot sees |
 //! | [`notify`], [`notification`] | LISTEN and NOTIFY |
+//! | [`migration`] | the process id, the notifications and the advisory locks of a session that moves |
 //! | [`sequence`] | the cached values of sequences |
 //! | [`login`] | login rules and password verifiers |
 //! | [`thread`] | the threads that run sessions, and admission control |
@@ -33,6 +34,7 @@ pub mod garbage;
 pub mod launcher;
 pub mod liveness;
 pub mod login;
+pub mod migration;
 pub mod notification;
 pub mod notify;
 pub mod past;
@@ -194,6 +196,7 @@ impl Gateway {
             let id = self.config.pd.alloc_ids(1).await?;
             let locale = self.config.initial_locale.clone().unwrap_or_default();
             store::bootstrap(&self.config.client, self.config.initial_counters, &locale).await?;
+            self.load_reserved_pids().await?;
 
             let GatewayConfig { client, pd, clock, .. } = self.config.clone();
             let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.injected_bug).await?);

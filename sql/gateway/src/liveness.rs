@@ -9,7 +9,7 @@ use catalog::{SessionRef, error::SqlResult};
 use kv::Client;
 use proto::{
     StoreId,
-    wire::{GatewayResponse, SessionStatus, StoreStatus},
+    wire::{GatewayResponse, SessionStatus, StoreState, StoreStatus},
 };
 
 /// A store is silent once PD has not heard from it for this many milliseconds. That is three heartbeats, and about as
@@ -26,6 +26,8 @@ pub enum LivenessRule {
     Silence,
     /// Until the lease has expired or the store is silent, whichever comes first. The session may still be running then.
     LeaseExpiryOrSilence,
+    /// Until its node has restarted or its store is removed. A session that is only cut off may outlast any lease.
+    Exit,
 }
 
 /// What is known about a session.
@@ -74,15 +76,19 @@ impl SessionList {
             return Ok(status.map_or(Liveness::Gone, Liveness::Alive));
         }
 
+        let has_restarted = self.responses.iter().any(|(store, _)| store.0 == session.store);
         let may_be_alive = match rule {
             LivenessRule::LeaseExpiry => self.client.pd().gateway_alive(session.gateway).await?,
             LivenessRule::Silence => {
-                let has_restarted = self.responses.iter().any(|(store, _)| store.0 == session.store);
                 !has_restarted && self.silent_ms(session.store).await?.is_some_and(|ms| ms <= SILENCE_MS)
             }
             LivenessRule::LeaseExpiryOrSilence => {
                 let has_lease = self.client.pd().gateway_alive(session.gateway).await?;
                 has_lease && self.silent_ms(session.store).await?.is_none_or(|ms| ms <= SILENCE_MS)
+            }
+            LivenessRule::Exit => {
+                let record = self.store(session.store).await?.and_then(|status| status.store.as_ref());
+                !has_restarted && record.is_some_and(|record| record.state() != StoreState::Removed)
             }
         };
         Ok(if may_be_alive { Liveness::Unknown } else { Liveness::Gone })
@@ -90,6 +96,10 @@ impl SessionList {
 
     /// Returns for how many milliseconds PD has not heard from `store`; `None` if PD does not list it.
     async fn silent_ms(&self, store: u64) -> SqlResult<Option<u64>> {
+        Ok(self.store(store).await?.map(|status| status.silent_ms))
+    }
+
+    async fn store(&self, store: u64) -> SqlResult<Option<&StoreStatus>> {
         let stores = match self.stores.get() {
             Some(stores) => stores,
             None => {
@@ -98,8 +108,7 @@ impl SessionList {
             }
         };
 
-        let status = stores.iter().find(|status| status.store.as_ref().is_some_and(|record| record.id == store));
-        Ok(status.map(|status| status.silent_ms))
+        Ok(stores.iter().find(|status| status.store.as_ref().is_some_and(|record| record.id == store)))
     }
 }
 

@@ -28,13 +28,16 @@ const MAX_CHANNEL: usize = 63;
 const MAX_PAYLOAD: usize = 7999;
 
 /// A notification, as delivered to listeners.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Notification {
     /// The process id of the session that sent it.
+    #[prost(uint32, tag = "1")]
     pub pid: u32,
     /// The channel's name.
+    #[prost(string, tag = "2")]
     pub channel: String,
     /// The payload; may be empty.
+    #[prost(string, tag = "3")]
     pub payload: String,
 }
 

@@ -9,8 +9,12 @@
 //! The counter row serialises the commits of notifying transactions, like PostgreSQL's lock on its queue. The wake-up
 //! message only reduces latency, because gateways also poll.
 //!
+//! Each listener has a *position*: the number of the last notification that it was offered. A gateway reads from the
+//! lowest position of its listeners. So a session that moves takes its position along, with what is still queued for its
+//! client, and goes on exactly there, whether its new gateway is ahead or behind.
+//!
 //! Notifications are numbered without gaps, so a gateway notices if some were deleted before it read them. It then
-//! terminates its listening sessions, so that the loss is not silent.
+//! terminates the listeners that have missed them, so that the loss is not silent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +23,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use catalog::error::{SqlError, SqlResult, SqlState, sql_error};
+use catalog::error::{SqlError, SqlResult, sql_error};
 use futures::{FutureExt, future::select};
 use kv::{CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, ScanOptions, Supervise, Txn};
 use memory::KeptMemory;
@@ -95,7 +99,7 @@ pub struct Channels {
     config: GatewayConfig,
     state: Mutex<State>,
     delivery_signal: Notify,
-    /// The number of the last delivered notification; `None` while no session listens.
+    /// No listener's position is below this; `None` while no delivery task runs. It changes only while `state` is locked.
     last_delivered: watch::Sender<Option<u64>>,
 }
 
@@ -105,18 +109,55 @@ struct State {
     listeners: BTreeMap<u32, Listener>,
 }
 
+impl State {
+    fn lowest_position(&self) -> Option<u64> {
+        self.listeners.values().map(|listener| listener.position).min()
+    }
+}
+
 /// A session that listens, with its channels.
 struct Listener {
     backend: Arc<Backend>,
     channels: BTreeSet<String>,
+    /// The number of the last notification that the session was offered, on any channel.
+    position: u64,
     memory: KeptMemory,
 }
 
 impl Listener {
-    fn new(backend: &Arc<Backend>) -> Self {
+    fn new(backend: &Arc<Backend>, position: u64) -> Self {
         let memory = KeptMemory::of_session(backend.resources.memory());
-        Listener { backend: Arc::clone(backend), channels: BTreeSet::new(), memory }
+        Listener { backend: Arc::clone(backend), channels: BTreeSet::new(), position, memory }
     }
+
+    fn add_channel(&mut self, channel: String) {
+        self.channels.insert(channel);
+        self.memory.set(self.channels.len() * CHANNEL_BYTES);
+    }
+
+    /// Queues those of `page` that the session listens to and has not had. `page` follows the notification `previous`.
+    fn offer(&mut self, previous: u64, page: &[Notification]) {
+        // A session that has arrived during the read may need earlier ones first. The next read begins with those.
+        let Some(known_count) = self.position.checked_sub(previous) else { return };
+        for notification in page.iter().skip(known_count as usize) {
+            self.position += 1;
+            if self.channels.contains(&notification.channel) {
+                self.backend.queue_notification(notification.clone());
+            }
+        }
+    }
+}
+
+/// What a session that moves takes along of LISTEN.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct MigratableListener {
+    #[prost(string, repeated, tag = "1")]
+    channels: Vec<String>,
+    #[prost(uint64, tag = "2")]
+    position: u64,
+    /// The notifications up to `position` that the client has not had.
+    #[prost(message, repeated, tag = "3")]
+    queued: Vec<Notification>,
 }
 
 impl Channels {
@@ -144,18 +185,54 @@ impl Channels {
         let newest = decode_counter(self.config.client.get_latest(&newest_key()).await?)?;
 
         let mut state = self.state.lock();
-        let listener = state.listeners.entry(backend.pid).or_insert_with(|| Listener::new(backend));
-        listener.channels.insert(channel);
-        listener.memory.set(listener.channels.len() * CHANNEL_BYTES);
+        let position = self.last_delivered.borrow().unwrap_or(newest);
+        state.listeners.entry(backend.pid).or_insert_with(|| Listener::new(backend, position)).add_channel(channel);
+        self.deliver_from(&state, position);
+        Ok(())
+    }
 
-        // Start the delivery task if none is running. The `state` lock is still held, so a running task cannot decide
-        // to stop in the meantime.
-        if self.last_delivered.borrow().is_none() {
-            self.last_delivered.send_replace(Some(newest));
+    /// Makes sure that a task delivers all that follows `position`. While `state` is locked, a running task cannot decide
+    /// to stop.
+    fn deliver_from(self: &Arc<Self>, _state: &State, position: u64) {
+        let delivered = *self.last_delivered.borrow();
+        self.last_delivered.send_replace(Some(delivered.map_or(position, |delivered| delivered.min(position))));
+        if delivered.is_none() {
             let this = Arc::clone(self);
             self.config.spawn.spawn_restartable("notifications", move || Arc::clone(&this).deliver_while_listened());
         }
-        Ok(())
+    }
+
+    /// Returns what a session needs to go on listening on another gateway. It listens on here too.
+    pub(crate) fn migratable(&self, backend: &Backend) -> MigratableListener {
+        // The lock keeps the queue and the position in step.
+        let state = self.state.lock();
+        let listener = state.listeners.get(&backend.pid);
+        let stored = listener.into_iter().flat_map(|listener| &listener.channels);
+        MigratableListener {
+            channels: stored.filter_map(|channel| backend.own_channel(channel)).map(str::to_owned).collect(),
+            position: listener.map_or(0, |listener| listener.position),
+            queued: backend.queued_notifications(),
+        }
+    }
+
+    /// Lets a session that has moved here listen on from where it was.
+    pub(crate) fn restore(self: &Arc<Self>, backend: &Arc<Backend>, saved: &MigratableListener) {
+        for notification in &saved.queued {
+            backend.queue_notification(notification.clone());
+        }
+        if saved.channels.is_empty() {
+            return;
+        }
+
+        let mut listener = Listener::new(backend, saved.position);
+        for channel in &saved.channels {
+            listener.add_channel(backend.qualified_channel(channel));
+        }
+
+        let mut state = self.state.lock();
+        state.listeners.insert(backend.pid, listener);
+        self.deliver_from(&state, saved.position);
+        self.wake_delivery();
     }
 
     /// Returns the channel at `place` among those on which a session listens, in the order of their names.
@@ -163,13 +240,6 @@ impl Channels {
         let state = self.state.lock();
         let stored = state.listeners.get(&backend.pid)?.channels.iter().nth(place)?;
         backend.own_channel(stored).map(str::to_owned)
-    }
-
-    /// Returns the channels on which a session listens.
-    pub fn of(&self, backend: &Backend) -> Vec<String> {
-        let state = self.state.lock();
-        let stored = state.listeners.get(&backend.pid).into_iter().flat_map(|listener| &listener.channels);
-        stored.filter_map(|channel| backend.own_channel(channel)).map(str::to_owned).collect()
     }
 
     /// Unsubscribes a session from a channel, or from all channels for `None`.
@@ -229,24 +299,22 @@ impl Channels {
         loop {
             select(std::pin::pin!(self.delivery_signal.notified()), self.config.clock.sleep(ASK_EVERY)).await;
 
-            let position = {
-                let state = self.state.lock();
-                if state.listeners.is_empty() {
-                    self.last_delivered.send_replace(None);
-                    return;
-                }
-                self.last_delivered.borrow().unwrap_or_default()
-            };
-
-            match self.deliver_after(position).await {
-                Ok(()) => {}
-                Err(error) if error.sqlstate == SqlState::OUT_OF_MEMORY => self.terminate_listeners(&error),
-                Err(error) => tracing::warn!(%error, "notifications were not read; they are asked for again"),
+            let Some(position) = self.publish_position() else { return };
+            if let Err(error) = self.deliver_after(position).await {
+                tracing::warn!(%error, "notifications were not read; they are asked for again");
             }
         }
     }
 
-    /// Delivers all notifications after `position`, a page at a time. Fails with 53200 if some are already deleted.
+    /// Publishes and returns the lowest position of the listeners. After `None` the delivery task must end.
+    fn publish_position(&self) -> Option<u64> {
+        let state = self.state.lock();
+        let position = state.lowest_position();
+        self.last_delivered.send_replace(position);
+        position
+    }
+
+    /// Delivers all notifications after `position`, a page at a time.
     async fn deliver_after(&self, mut position: u64) -> SqlResult<()> {
         let client = &self.config.client;
         if decode_counter(client.get_latest(&newest_key()).await?)? == position {
@@ -260,38 +328,42 @@ impl Channels {
         while let Some(page) = scan.next_page().await? {
             let mut notifications = Vec::new();
             for (key, value) in page.rows {
-                position += 1;
-                if number_of(&key) != Some(position) {
-                    return Err(lost_notifications_error());
+                let number = number_of(&key).ok_or_else(corrupt_record_error)?;
+                if number != position + notifications.len() as u64 + 1 {
+                    self.terminate_listeners_below(number - 1);
+                    return Ok(());
                 }
                 notifications.push(decode(value).ok_or_else(corrupt_record_error)?);
             }
 
-            self.deliver_to_listeners(&notifications);
-            self.last_delivered.send_replace(Some(position));
+            self.deliver_to_listeners(position, &notifications);
+            position += notifications.len() as u64;
         }
 
         if position < newest {
-            return Err(lost_notifications_error());
+            self.terminate_listeners_below(newest);
         }
         Ok(())
     }
 
-    fn deliver_to_listeners(&self, news: &[Notification]) {
-        let state = self.state.lock();
-        for Listener { backend, channels, .. } in state.listeners.values() {
-            for notification in news.iter().filter(|notification| channels.contains(&notification.channel)) {
-                backend.queue_notification(notification.clone());
-            }
+    /// Offers all listeners the `page` that follows the notification `previous`.
+    fn deliver_to_listeners(&self, previous: u64, page: &[Notification]) {
+        let mut state = self.state.lock();
+        for listener in state.listeners.values_mut() {
+            listener.offer(previous, page);
         }
+
+        let page_end = previous + page.len() as u64;
+        self.last_delivered.send_replace(Some(state.lowest_position().unwrap_or(page_end)));
     }
 
-    /// Terminates all listening sessions, because they have missed notifications.
-    fn terminate_listeners(&self, error: &SqlError) {
+    /// Terminates the listeners that have not had the notification `deleted`. The next read serves the others.
+    fn terminate_listeners_below(&self, deleted: u64) {
         let mut state = self.state.lock();
-        for listener in std::mem::take(&mut state.listeners).into_values() {
-            listener.backend.cancel.terminate(error.clone());
+        for (_, listener) in state.listeners.extract_if(.., |_, listener| listener.position < deleted) {
+            listener.backend.cancel.terminate(lost_notifications_error());
         }
+        self.wake_delivery();
     }
 }
 

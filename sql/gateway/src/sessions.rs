@@ -16,6 +16,7 @@ use crate::{
     config::{ClientAccess, Startup},
     liveness::SessionList,
     login::{self, LoginRequest, RequiredCredential},
+    resources::SessionResources,
     sequence::Sequences,
     starting_up_error,
 };
@@ -91,41 +92,59 @@ impl Gateway {
 
     /// Handles a CancelRequest for a session on any node. A wrong secret or process id is silently ignored.
     pub async fn cancel(&self, pid: u32, secret: Bytes) {
-        let signal = SignalRequest { pid, terminate: false, secret };
         // Ignore a request with an empty secret, which would be mistaken for a trusted signal from `pg_cancel_backend`.
-        if signal.secret.is_empty() || self.backends.signal(&signal) {
+        if secret.is_empty() {
             return;
         }
-        if let Err(error) = self.config.client.signal(signal).await {
+        if let Err(error) = self.signal(SignalRequest { pid, terminate: false, secret }).await {
             tracing::warn!(pid, %error, "a cancel request was not passed on");
         }
     }
 
-    /// Registers a session and assigns its process id. `startup` includes the oid of its role. The caller must call
-    /// [`Self::unregister`] when the session ends.
-    pub fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
-        let store = self.config.client.local_store().map_or(0, |store| store.0);
-        let namespace = startup.2.id;
-        let sequences = |pid| Sequences::new(Arc::clone(&self.sequence_pools), namespace, self.temporary_schema(pid));
-        let advisory = |pid| {
-            SessionAdvisoryLocks::new(
-                self.config.clone(),
-                Arc::clone(catalog),
-                self.session_ref(pid),
-                namespace,
-                self.injected_bug,
-            )
-        };
+    /// Cancels a session's statement, or terminates the session, on whichever node it runs. Returns `false` if no
+    /// answering node has the session.
+    pub async fn signal(&self, signal: SignalRequest) -> SqlResult<bool> {
+        // During a move, the session may go on with its copy on another node.
+        let local_backend = self.backends.signal(&signal);
+        if local_backend.as_ref().is_some_and(|backend| !backend.is_migrating()) {
+            return Ok(true);
+        }
+        Ok(self.config.client.signal(signal).await? || local_backend.is_some())
+    }
 
+    /// Registers a session and assigns its process id. `startup` includes the oid of its role. The caller must call
+    /// [`Self::leave`] when the session ends.
+    pub fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
+        let store = self.config.client.local_store().unwrap_or_default();
         let resources = self.resource_groups.join(&catalog.current(), startup.1, &startup.2);
-        self.backends.register(store, startup, resources, sequences, self.now_us(), advisory)
+        self.backends.register(store, |pid| self.new_backend(pid, startup, resources, catalog))
+    }
+
+    pub(crate) fn new_backend(
+        &self,
+        pid: u32,
+        startup: (&Startup, u32, Database),
+        resources: SessionResources,
+        catalog: &Arc<LeasedCatalog>,
+    ) -> Backend {
+        let namespace = startup.2.id;
+        let sequences = Sequences::new(Arc::clone(&self.sequence_pools), namespace, self.temporary_schema(pid));
+        let advisory = SessionAdvisoryLocks::new(
+            self.config.clone(),
+            Arc::clone(catalog),
+            self.session_ref(pid),
+            namespace,
+            self.injected_bug,
+        );
+        Backend::new(pid, startup, resources, sequences, advisory, self.now_us())
     }
 
     /// Unregisters a session that has ended: counts its times for the statistics, and stops its LISTENs.
     pub fn leave(&self, backend: &Backend) {
         backend.flush_session_times(self.counters(), self.now_us());
-        self.backends.unregister(backend.pid);
         self.notify_channels.unlisten(backend.pid, None);
         self.release_temporary_storage(backend.pid);
+        // This comes last, because a session that moves back here then gets the same process id.
+        self.backends.unregister(backend.pid);
     }
 }

@@ -31,7 +31,7 @@ mod session;
 pub use field::Field;
 pub use session::{
     ApplyRole, CommandOutput, CommandResponse, ConnectionSettings, CopyFormat, FunctionCall, HostScope, LocalSession,
-    MigratableSession, MigrationObstacle, OwnerScope, RemoteRowsStatement, RowBatch, RowShape, Session, SessionHost,
-    SessionLog, SessionView, SettingsEditor, SqlNode, StatementDescription, Step, StreamMessage, TransactionAccess,
-    TransactionStatus, WalSender, asks_for_replication,
+    MAX_MIGRATION_BYTES, MigratableSession, MigrationObstacle, OwnerScope, RemoteRowsStatement, RowBatch, RowShape,
+    Session, SessionHost, SessionLog, SessionView, SettingsEditor, SqlNode, StatementDescription, Step, StreamMessage,
+    TransactionAccess, TransactionStatus, WalSender, asks_for_replication,
 };

@@ -133,6 +133,14 @@ impl HeldLocks {
             }
         }
     }
+    /// Returns each lock with the numbers of its session-level holds: exclusive, and shared.
+    pub fn session_holds(&self) -> impl Iterator<Item = (Name, [u32; 2])> {
+        self.locks.iter().map(|(name, counts)| (*name, counts.session))
+    }
+    /// Sets the numbers of a lock's session-level holds: exclusive, and shared. One must be above zero.
+    pub fn set_session_holds(&mut self, name: Name, holds: [u32; 2]) {
+        self.locks.entry(name).or_default().session = holds;
+    }
     /// Releases one session-level hold. Returns whether that downgraded or freed the lock, or `None` if there is no
     /// such hold.
     pub fn remove(&mut self, name: Name, shared: bool) -> Option<bool> {

@@ -21,8 +21,10 @@
 //! | --- | --- |
 //! | `name` | lock names and their keys |
 //! | `holders` | the holder record, and a session's hold counts |
+//! | `migration` | how the locks change their owner with a session that moves |
 
 pub mod holders;
+mod migration;
 pub mod name;
 
 use std::{sync::Arc, time::Duration};
@@ -47,6 +49,7 @@ use crate::{
     liveness::{LivenessRule, SessionList},
 };
 
+pub(crate) use self::migration::MigratableLock;
 pub use self::{holders::Scope, name::Name};
 
 /// Maximum number of advisory locks per session. Each takes a row lock in some leader's memory.
@@ -282,6 +285,11 @@ impl SessionAdvisoryLocks {
         state.release_task = Some(previous_task.then(|_| event).boxed().shared());
     }
 
+    /// Returns whether a background task is still releasing locks of this session.
+    pub fn is_releasing(&self) -> bool {
+        self.state.lock().release_task.as_ref().is_some_and(|task| task.peek().is_none())
+    }
+
     /// Waits until the background task that releases this session's advisory locks has finished.
     pub async fn freed(&self) {
         let freeing = self.state.lock().release_task.clone();
@@ -458,13 +466,17 @@ impl Drop for AcquireGuard<'_> {
 }
 
 async fn read_holders(txn: &Txn, key: &[u8]) -> SqlResult<Vec<Holder>> {
-    let Some(record) = txn.get(key).await? else { return Ok(Vec::new()) };
+    decode_holders(txn.get(key).await?)
+}
+
+pub(crate) fn decode_holders(record: Option<Bytes>) -> SqlResult<Vec<Holder>> {
+    let Some(record) = record else { return Ok(Vec::new()) };
     decode(record).ok_or_else(|| sql_error!(DATA_CORRUPTED, "the record of an advisory lock is damaged"))
 }
 
 /// Writes and commits the stored lists of advisory lock holders. Returns `false` on a write conflict or an unknown
 /// outcome; the caller then retries.
-async fn commit_holders(txn: Txn, records: &[(Bytes, Vec<Holder>)]) -> SqlResult<bool> {
+pub(crate) async fn commit_holders(txn: Txn, records: &[(Bytes, Vec<Holder>)]) -> SqlResult<bool> {
     for (key, holders) in records {
         if holders.is_empty() { txn.delete(key.clone())? } else { txn.put(key.clone(), encode(holders))? }
     }

@@ -16,6 +16,8 @@ const HOLDERS: u32 = 0;
 /// The index id in the key prefix of the advisory locks' wait queues. A session queues by requesting a row lock on such
 /// a key; no value is ever stored there.
 const QUEUES: u32 = 1;
+/// The index id of the records that list where each session that has moved may be, by its process id.
+const MOVED_SESSIONS: u32 = 2;
 /// The length in bytes of an encoded lock name: one byte for its form, and eight for its value.
 const NAME_LEN: usize = 9;
 
@@ -67,6 +69,19 @@ impl Name {
             _ => None,
         }
     }
+}
+
+/// Returns the key of the record that lists where the session with this process id may be, once it has moved.
+pub(crate) fn pid_key(pid: u32) -> Bytes {
+    let mut key = BytesMut::from(&index_prefix(SQL_KEYSPACE, TABLE, MOVED_SESSIONS)[..]);
+    key.put_u32(pid);
+    key.freeze()
+}
+
+/// The inverse of [`pid_key`].
+pub(crate) fn pid_of_key(key: &[u8]) -> Option<u32> {
+    let pid = key.strip_prefix(&index_prefix(SQL_KEYSPACE, TABLE, MOVED_SESSIONS)[..])?;
+    Some(u32::from_be_bytes(pid.try_into().ok()?))
 }
 
 #[cfg(test)]

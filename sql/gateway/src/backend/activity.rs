@@ -45,6 +45,19 @@ pub(super) struct Activity {
     pub(super) slots: SlotActivity,
 }
 
+/// What `pg_stat_activity` shows of an idle session that moves.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct MigratableActivity {
+    #[prost(bytes = "vec", tag = "1")]
+    query: Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    query_started_us: u64,
+    #[prost(uint64, tag = "3")]
+    state_changed_us: u64,
+    #[prost(string, tag = "4")]
+    application_name: String,
+}
+
 /// The times of a session, in microseconds, that are not yet part of its database's counters.
 #[derive(Debug, Default)]
 struct PendingSessionTimes {
@@ -198,6 +211,24 @@ impl Backend {
         let xid = activity.xid.take()?;
         drop(activity);
         xid.end()
+    }
+
+    pub(crate) fn migratable_activity(&self) -> MigratableActivity {
+        let activity = self.activity.lock();
+        MigratableActivity {
+            query: activity.query.clone(),
+            query_started_us: activity.query_started_us,
+            state_changed_us: activity.state_changed_us,
+            application_name: activity.application_name.clone(),
+        }
+    }
+
+    pub(crate) fn restore_activity(&self, saved: &MigratableActivity) {
+        let mut activity = self.activity.lock();
+        activity.query.clone_from(&saved.query);
+        activity.query_started_us = saved.query_started_us;
+        activity.state_changed_us = saved.state_changed_us;
+        activity.application_name.clone_from(&saved.application_name);
     }
 
     pub(super) fn status(&self) -> SessionStatus {

@@ -1,94 +1,103 @@
 //! Gives each session of a gateway its process id, and finds sessions by it.
 //!
-//! A session's process id has its store's prefix in the upper bits, and in the lower bits a counter that wraps and
-//! skips the ids in use. PD gives no two stores the same prefix ([`StoreId::pid_prefix`]), so it is unique in the cluster.
+//! A process id has the prefix of the store where its session began in the upper bits, and in the lower bits a counter
+//! that wraps. PD gives no two stores the same prefix ([`StoreId::pid_prefix`]). The counter skips the ids of the
+//! gateway's sessions, and those that are *reserved* for sessions that have moved away. So an id is unique in the cluster.
 
 use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU32, Ordering},
-    },
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    ops::Range,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use catalog::{Database, error::SqlError};
-use memory::Account;
+use catalog::error::SqlError;
 use parking_lot::Mutex;
 use proto::{
     StoreId,
     wire::{SessionState, SessionStatus, SignalRequest},
 };
 use table::counters::Counters;
-use tokio::sync::Notify;
 
-use super::{Backend, ClientConnection, activity::Activity};
-use crate::{
-    advisory::SessionAdvisoryLocks, cancel::CancelToken, client_queues::NotificationQueue, config::Startup,
-    resources::SessionResources, sequence::Sequences, xids::Xids,
-};
+use super::Backend;
+use crate::xids::Xids;
 
 /// The number of low bits of a process id that hold a per-node counter. That allows two million concurrent sessions.
-/// The console's `sessions.js` finds a session's node by the bits above them.
 const NUMBER_BITS: u32 = 21;
+/// The most process ids that are reserved. The other half is left for new sessions.
+const MAX_RESERVED_PIDS: usize = 1 << (NUMBER_BITS - 1);
+
+/// Returns the process ids that the gateway of `store` gives out.
+pub(crate) fn pids_of(store: StoreId) -> Range<u32> {
+    let first = store.pid_prefix() << NUMBER_BITS;
+    first..first + (1 << NUMBER_BITS)
+}
 
 /// The registry of the sessions on one gateway (the SQL layer of a node), by process id.
 #[derive(Default)]
 pub struct Backends {
-    next_pid: AtomicU32,
     by_pid: Mutex<BTreeMap<u32, Arc<Backend>>>,
+    /// Locked after `by_pid`.
+    pids: Mutex<PidCounter>,
     /// The ids of the sessions' transactions.
     pub xids: Arc<Xids>,
 }
 
+#[derive(Default)]
+struct PidCounter {
+    next_number: u32,
+    /// The ids of this gateway's prefix that sessions on other gateways may have.
+    reserved: BTreeSet<u32>,
+}
+
 impl Backends {
-    /// Registers a new session and assigns its process id. `store` is the id of this node's store.
-    pub(crate) fn register(
-        &self,
-        store: u64,
-        (startup, role, database): (&Startup, u32, Database),
-        resources: SessionResources,
-        sequences: impl FnOnce(u32) -> Sequences,
-        now_us: u64,
-        advisory: impl FnOnce(u32) -> Arc<SessionAdvisoryLocks>,
-    ) -> Arc<Backend> {
+    /// Registers the session that `new_backend` creates for an unused process id. `store` is this node's.
+    pub(crate) fn register(&self, store: StoreId, new_backend: impl FnOnce(u32) -> Backend) -> Arc<Backend> {
         let mut backends = self.by_pid.lock();
+        let mut pids = self.pids.lock();
         let pid = loop {
-            let number = self.next_pid.fetch_add(1, Ordering::Relaxed) & ((1 << NUMBER_BITS) - 1);
-            let pid = StoreId(store).pid_prefix() << NUMBER_BITS | number;
-            if pid != 0 && !backends.contains_key(&pid) {
+            let pid = pids_of(store).start + pids.next_number;
+            pids.next_number = (pids.next_number + 1) % (1 << NUMBER_BITS);
+            if pid != 0 && !backends.contains_key(&pid) && !pids.reserved.contains(&pid) {
                 break pid;
             }
         };
 
-        let backend = Arc::new(Backend {
-            pid,
-            user: startup.user.clone(),
-            role,
-            database,
-            sequences: Arc::new(sequences(pid)),
-            advisory: advisory(pid),
-            cancel: CancelToken::with_account(Account::of_session(Arc::clone(resources.memory()))),
-            inbox: (Mutex::new(NotificationQueue::new(resources.memory())), Notify::new()),
-            resources,
-            client: ClientConnection {
-                address: startup.client_address.clone(),
-                server_address: startup.server_address.clone(),
-                is_replication: startup.is_replication,
-                is_subscription_worker: startup.is_subscription_worker,
-                is_internal: startup.is_internal,
-                system_user: startup.system_user.clone(),
-                cancel_key: OnceLock::new(),
-            },
-            started_us: now_us,
-            noted_settings: Mutex::default(),
-            pending: Mutex::default(),
-            notices: Mutex::default(),
-            activity: Mutex::new(Activity::new(now_us)),
-        });
-
+        let backend = Arc::new(new_backend(pid));
         backends.insert(pid, Arc::clone(&backend));
         backend
+    }
+
+    /// Registers a session that brings its process id along. Returns `None` if a session here has that id.
+    pub(crate) fn register_migrated(&self, backend: Backend) -> Option<Arc<Backend>> {
+        match self.by_pid.lock().entry(backend.pid) {
+            Entry::Vacant(entry) => Some(Arc::clone(entry.insert(Arc::new(backend)))),
+            Entry::Occupied(_) => None,
+        }
+    }
+
+    /// Keeps new sessions from getting `pid`. Returns `false` instead if too many ids are reserved.
+    pub(crate) fn reserve_pid(&self, pid: u32) -> bool {
+        let reserved = &mut self.pids.lock().reserved;
+        if reserved.len() < MAX_RESERVED_PIDS {
+            reserved.insert(pid);
+        }
+        reserved.contains(&pid)
+    }
+
+    /// Returns the reserved ids whose sessions are not here.
+    pub(crate) fn absent_reserved_pids(&self) -> Vec<u32> {
+        let backends = self.by_pid.lock();
+        let pids = self.pids.lock();
+        pids.reserved.iter().copied().filter(|pid| !backends.contains_key(pid)).collect()
+    }
+
+    /// Lets new sessions have the reserved ids of sessions that have ended.
+    pub(crate) fn free_pids(&self, ended: &[u32]) {
+        let mut pids = self.pids.lock();
+        for pid in ended {
+            pids.reserved.remove(pid);
+        }
     }
 
     /// Unregisters a session that has ended.
@@ -148,18 +157,20 @@ impl Backends {
         holders.for_each(|backend| backend.cancel.terminate(SqlError::locks_lost()));
     }
 
-    /// Cancels or terminates a session of this gateway. Returns `false` for an unknown process id or a wrong secret.
-    pub fn signal(&self, signal: &SignalRequest) -> bool {
-        let Some(backend) = self.by_pid.lock().get(&signal.pid).cloned() else { return false };
-        if !signal.secret.is_empty() && backend.client.cancel_key.get() != Some(&signal.secret) {
-            return false;
+    /// Cancels or terminates a session of this gateway, and returns it. `None` for an unknown process id or a wrong
+    /// secret.
+    pub(crate) fn signal(&self, signal: &SignalRequest) -> Option<Arc<Backend>> {
+        let backend = self.by_pid.lock().get(&signal.pid).cloned()?;
+        if !signal.secret.is_empty() && backend.secret() != Some(&signal.secret) {
+            return None;
         }
 
         if signal.terminate {
-            backend.cancel.terminate(SqlError::terminated())
+            backend.has_terminate_signal.store(true, Ordering::Release);
+            backend.cancel.terminate(SqlError::terminated());
         } else {
-            backend.cancel.cancel()
+            backend.cancel.cancel();
         }
-        true
+        Some(backend)
     }
 }

@@ -7,7 +7,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
 };
 use futures::future::BoxFuture;
-use gateway::config::Startup;
+use gateway::{backend::Backend, config::Startup};
 use table::counters::Counter;
 
 use super::{
@@ -36,8 +36,16 @@ impl Session {
         role: u32,
         database: Database,
     ) -> SqlResult<Self> {
+        let backend = node.gateway().enter((startup, role, database), &catalog);
+        let mut session = Session::of_backend(node, catalog, backend);
+        session.settings_editor().init_settings(startup).map_err(SqlError::fatal)?;
+        session.backend.set_application_name(session.state.settings.show("application_name")?);
+        Ok(session)
+    }
+
+    /// Creates the session of a registered `backend`. It must get its settings and its roles before it runs anything.
+    pub(super) fn of_backend(node: Arc<SqlNode>, catalog: Arc<LeasedCatalog>, backend: Arc<Backend>) -> Self {
         let gateway = Arc::clone(node.gateway());
-        let backend = gateway.enter((startup, role, database), &catalog);
         let state = SessionState {
             settings: Settings::default(),
             name_resolution: NameResolution::default(),
@@ -63,9 +71,7 @@ impl Session {
         // `statement_timestamp()` and `clock_timestamp()` find their clock in the format settings.
         let clock = StatementClock::new(session.gateway.config());
         session.state.settings.format.clock = Some(Arc::new(clock));
-        session.settings_editor().init_settings(startup).map_err(SqlError::fatal)?;
-        session.backend.set_application_name(session.state.settings.show("application_name")?);
-        Ok(session)
+        session
     }
 
     /// Makes the session usable after one of its methods has panicked, and returns the statement's error (XX000).

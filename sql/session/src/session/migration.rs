@@ -1,15 +1,24 @@
-//! Moves a session between transactions: what outlasts them becomes a [`MigratableSession`], which a new session of the
-//! same login restores, on any node. CockroachDB has a value of the same name.
+//! Moves a session between transactions: what outlasts them becomes a [`MigratableSession`], from which another node
+//! makes a copy of the session. CockroachDB has a value of the same name.
 //!
-//! The new session keeps what belongs to its node and its login: the process id, read-only settings such as `port`, and
-//! the values of ALTER SYSTEM. Prepared statements are analysed again, as after DISCARD PLANS. A session never moves
-//! with less than it had: what the value cannot hold is a [`MigrationObstacle`].
+//! ```text
+//!   old node   begin_migration ── MigratableSession ──┬─ finish_migration
+//!                                        │            └─ cancel_migration: the session goes on here
+//!   new node                     accept_migration ────┬─ confirm_migration: the session goes on here
+//!                                                     └─ drop
+//! ```
 //!
-//! Queued notifications are no part of the value. The old session gets them until it is closed, so the caller must send
-//! them to the client after [`Session::restore`], and may then send some twice.
+//! Until one copy goes on, neither may run a statement or send a notification. [`gateway::migration`] says why either
+//! node may die meanwhile.
+//!
+//! A move is no login. Login rules, connection limits and the defaults of the role do not apply again, and nothing is
+//! logged. Privileges are checked at each statement, as in any session. The new copy has the read-only settings of its
+//! node, such as `port`. Prepared statements are analysed again, as after DISCARD PLANS. A session never moves with less
+//! than it had: what the value cannot hold is a [`MigrationObstacle`].
 
 use std::{
     collections::BTreeMap,
+    fmt,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -17,14 +26,16 @@ use std::{
 };
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::SqlResult,
     types::{ColumnType, PgType},
 };
-use gateway::{notification::Change, sequence::CurrentValues};
+use futures::future::BoxFuture;
+use gateway::{migration::MigratableBackend, sequence::CurrentValues};
 use prost::Message;
+use table::counters::Counter;
 
 use super::{
-    Session,
+    Session, SqlNode,
     protocol::request::ClientRequestInProgress,
     settings::migration::MigratableSettings,
     state::{CursorHoldState, PreparedStatement, SessionState, StatementOrCursorMetadata, TransactionState},
@@ -33,6 +44,11 @@ use crate::{
     field::Field,
     plan::{PlanKind, StatementPlan},
 };
+
+/// The most bytes of an encoded [`MigratableSession`]. It is sent in one message, while its client waits.
+pub const MAX_MIGRATION_BYTES: usize = 16 << 20;
+/// A driver reads this setting once, at its login, and is not told if the new node runs another release.
+const VERSION_SETTING: &str = "server_version";
 
 /// Why a session cannot move now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,23 +63,61 @@ pub enum MigrationObstacle {
     TemporaryObjects,
     /// The rows of a cursor WITH HOLD are stored on the session's node.
     HeldCursor,
-    /// The session holds an advisory lock.
-    AdvisoryLock,
     /// The session streams or applies changes, or has a replication origin or a temporary slot.
     Replication,
     /// After `setseed`, the state of `random` is in the session's thread.
     RandomSeed,
+    /// The state has more than [`MAX_MIGRATION_BYTES`].
+    TooLarge,
+    /// Too many process ids of the session's node are in use on other nodes.
+    ProcessIds,
+}
+
+impl MigrationObstacle {
+    /// Returns a short name for metrics and logs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::RunningRequest => "running_request",
+            Self::OpenTransaction => "open_transaction",
+            Self::CommitInDoubt => "commit_in_doubt",
+            Self::TemporaryObjects => "temporary_objects",
+            Self::HeldCursor => "held_cursor",
+            Self::Replication => "replication",
+            Self::RandomSeed => "random_seed",
+            Self::TooLarge => "too_large",
+            Self::ProcessIds => "process_ids",
+        }
+    }
+}
+
+/// A sentence for the detail of an error.
+impl fmt::Display for MigrationObstacle {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reason = match self {
+            Self::RunningRequest => "it is running a statement",
+            Self::OpenTransaction => "it is in a transaction",
+            Self::CommitInDoubt => "the outcome of its last commit is not known yet",
+            Self::TemporaryObjects => "it has temporary objects",
+            Self::HeldCursor => "it has a cursor WITH HOLD",
+            Self::Replication => "it takes part in replication",
+            Self::RandomSeed => "it has called setseed",
+            Self::TooLarge => "its prepared statements, settings and notifications are too large",
+            Self::ProcessIds => "too many sessions have moved away from its node",
+        };
+        write!(formatter, "The session cannot move to another node, because {reason}.")
+    }
 }
 
 /// The state of a session that outlasts a transaction. [`Message`] measures, encodes and decodes it.
 ///
-/// It says as whom the session acts, so it must come from a node and never from a client.
+/// It says as whom the session acts, and has its cancel key. So it must go from node to node, and never through a client.
 #[derive(Clone, PartialEq, Message)]
 pub struct MigratableSession {
-    #[prost(uint32, tag = "1")]
-    login_role: u32,
-    #[prost(uint32, tag = "2")]
-    database: u32,
+    #[prost(message, required, tag = "1")]
+    backend: MigratableBackend,
+    /// The values that the client has had by ParameterStatus.
+    #[prost(btree_map = "string, string", tag = "2")]
+    reported_settings: BTreeMap<String, String>,
     #[prost(message, required, tag = "3")]
     settings: MigratableSettings,
     /// The ignored settings about which the client has had a notice.
@@ -71,17 +125,31 @@ pub struct MigratableSession {
     noted_settings: Vec<String>,
     #[prost(btree_map = "string, message", tag = "5")]
     statements: BTreeMap<String, MigratableStatement>,
-    /// The channels of LISTEN.
-    #[prost(string, repeated, tag = "6")]
-    channels: Vec<String>,
     /// The `currval` of each sequence, by its id.
-    #[prost(btree_map = "uint32, sint64", tag = "7")]
+    #[prost(btree_map = "uint32, sint64", tag = "6")]
     sequence_values: BTreeMap<u32, i64>,
     /// The sequence of `lastval`.
-    #[prost(uint32, optional, tag = "8")]
+    #[prost(uint32, optional, tag = "7")]
     last_sequence: Option<u32>,
-    #[prost(uint64, tag = "9")]
+    #[prost(uint64, tag = "8")]
     unnamed_cursors: u64,
+}
+
+impl MigratableSession {
+    /// Returns the name with which the session's role has logged in.
+    pub fn user(&self) -> &str {
+        &self.backend.user
+    }
+
+    /// Returns the oid of the session's database.
+    pub fn database(&self) -> u32 {
+        self.backend.database
+    }
+
+    /// Returns the session's process id.
+    pub fn pid(&self) -> u32 {
+        self.backend.session.pid
+    }
 }
 
 /// A prepared statement, as its client knows it.
@@ -167,20 +235,33 @@ impl MigratableStatement {
     }
 }
 
+impl SqlNode {
+    /// Creates the new copy of a session that moves here. It must be confirmed before it runs anything, or be dropped.
+    ///
+    /// Fails with 3D000 if its database is gone, 42704 for a setting that this node lacks, 53200 if the state does not fit
+    /// into memory, 55006 if the session has a copy here, and 57P01 if it has lost an advisory lock.
+    pub fn accept_migration<'a>(
+        self: &'a Arc<Self>,
+        saved: &'a MigratableSession,
+    ) -> BoxFuture<'a, SqlResult<Session>> {
+        Box::pin(async move {
+            let catalog = Arc::clone(self.gateway.leased_catalog()?);
+            let backend = self.gateway.enter_migrated(&saved.backend)?;
+            let mut session = Session::of_backend(Arc::clone(self), catalog, backend);
+            // The node of its login has counted the session.
+            self.gateway.counters().decrement(Counter::Sessions, saved.database());
+
+            session.restore(saved).await?;
+            self.gateway.accept_migration(&session.backend, &saved.backend).await?;
+            Ok(session)
+        })
+    }
+}
+
 impl Session {
-    /// Returns the state that another session can take over. This session is unchanged, and may go on.
-    pub fn migratable(&self) -> Result<MigratableSession, MigrationObstacle> {
-        // The pattern names every field, so that a new one does not compile without a decision about its move.
-        let SessionState {
-            settings,
-            name_resolution,
-            prepared_statements,
-            portals,
-            transaction,
-            replication,
-            // The audit log numbers the statements of each process id anew.
-            audit: _,
-        } = &self.state;
+    /// Returns what keeps the session from moving now, as far as that is cheap to tell.
+    pub fn migration_obstacle(&self) -> Option<MigrationObstacle> {
+        let SessionState { settings, name_resolution, portals, transaction, replication, .. } = &self.state;
         let backend = &self.backend;
 
         let replicates = replication.origin.is_some() || replication.apply_role.is_some() || backend.is_walsender();
@@ -190,43 +271,91 @@ impl Session {
             (transaction.has_commit_in_doubt(), MigrationObstacle::CommitInDoubt),
             (name_resolution.has_temporary, MigrationObstacle::TemporaryObjects),
             (portals.iter().any(|(_, portal)| portal.hold != CursorHoldState::No), MigrationObstacle::HeldCursor),
-            (backend.advisory.holds_any(), MigrationObstacle::AdvisoryLock),
             (replicates || backend.has_temporary_slots(), MigrationObstacle::Replication),
             (settings.is_seeded, MigrationObstacle::RandomSeed),
         ];
-        if let Some((_, obstacle)) = obstacles.into_iter().find(|(applies, _)| *applies) {
-            return Err(obstacle);
+        obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, obstacle)| obstacle)
+    }
+
+    /// Begins a move, and returns the state for [`SqlNode::accept_migration`]. Until the move is finished or cancelled,
+    /// the session must run nothing, and its notifications must stay queued.
+    pub fn begin_migration(&mut self) -> BoxFuture<'_, Result<MigratableSession, MigrationObstacle>> {
+        Box::pin(async move {
+            if let Some(obstacle) = self.migration_obstacle() {
+                return Err(obstacle);
+            }
+
+            let state = self.migratable();
+            if state.encoded_len() > MAX_MIGRATION_BYTES {
+                return Err(MigrationObstacle::TooLarge);
+            }
+            if !self.gateway.begin_migration(&self.backend).await {
+                return Err(MigrationObstacle::ProcessIds);
+            }
+            Ok(state)
+        })
+    }
+
+    /// Lets the old copy of a session go on, because its move has failed. A session with advisory locks fails with a
+    /// fatal error if the new copy was confirmed, or if that cannot be ruled out.
+    pub fn cancel_migration(&mut self) -> BoxFuture<'_, SqlResult<()>> {
+        self.gateway.resume_after_migration(&self.backend)
+    }
+
+    /// Lets the new copy of a session go on, because its client is here now. A session with advisory locks fails with a
+    /// fatal error if the move was cancelled, or if that cannot be ruled out.
+    pub fn confirm_migration(&mut self) -> BoxFuture<'_, SqlResult<()>> {
+        self.gateway.resume_after_migration(&self.backend)
+    }
+
+    /// Ends the old copy of a session that has moved. Unlike [`Session::close`], it logs no disconnection.
+    pub fn finish_migration(self) -> BoxFuture<'static, ()> {
+        let gateway = Arc::clone(&self.gateway);
+        let backend = Arc::clone(&self.backend);
+        drop(self);
+        Box::pin(async move { gateway.finish_migration(&backend).await })
+    }
+
+    fn migratable(&self) -> MigratableSession {
+        // The pattern names every field, so that a new one does not compile without a decision about its move.
+        let SessionState {
+            settings,
+            prepared_statements,
+            portals,
+            // What these hold between transactions is a cache or an obstacle.
+            name_resolution: _,
+            transaction: _,
+            replication: _,
+            // The audit log of each node numbers the statements of a process id anew.
+            audit: _,
+        } = &self.state;
+
+        let mut reported_settings = BTreeMap::from_iter(settings.reported());
+        for (unsent_name, _) in &self.outbox.parameter_changes {
+            reported_settings.remove(unsent_name);
         }
 
         let statements =
             prepared_statements.iter().map(|(name, prepared)| (name.clone(), MigratableStatement::of(prepared)));
-        let sequences = backend.sequences.current_values();
-        Ok(MigratableSession {
-            login_role: backend.role,
-            database: backend.database.id,
+        let sequences = self.backend.sequences.current_values();
+        MigratableSession {
+            backend: self.gateway.migratable(&self.backend),
+            reported_settings,
             settings: settings.migratable(),
-            noted_settings: backend.noted_settings.lock().iter().cloned().collect(),
+            noted_settings: self.backend.noted_settings.lock().iter().cloned().collect(),
             statements: statements.collect(),
-            channels: self.gateway.channels().of(backend),
             sequence_values: sequences.values.iter().map(|(id, value)| (*id, *value)).collect(),
             last_sequence: sequences.last_sequence_id,
             unnamed_cursors: portals.unnamed_cursors,
-        })
+        }
     }
 
-    /// Gives a new session the state of another one. All reported settings are then queued for the client, as after a
-    /// login. After an error the session must be closed.
-    ///
-    /// Fails with 28000 for the state of another login role or database, with 42704 for a setting that this node lacks,
-    /// and with 53200 if the state does not fit into the session's memory.
-    pub async fn restore(&mut self, saved: &MigratableSession) -> SqlResult<()> {
-        if saved.login_role != self.backend.role || saved.database != self.backend.database.id {
-            let message = "the state of a session cannot move to another role or database";
-            return Err(SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message));
-        }
+    /// Gives a session that has no settings yet the state of its old copy.
+    async fn restore(&mut self, saved: &MigratableSession) -> SqlResult<()> {
         self.restart_interrupts();
         self.backend.resources.memory().enter();
         self.await_database().await?;
+        self.settings_editor().init_node_settings();
 
         // The statements are analysed with the session's role and search path, so the settings come first.
         self.state.settings.restore_migrated(&saved.settings)?;
@@ -244,12 +373,15 @@ impl Session {
         self.backend.sequences.restore(&sequences);
         self.state.portals.unnamed_cursors = saved.unnamed_cursors;
 
-        let listens = saved.channels.iter().cloned().map(Change::Listen).collect();
-        self.gateway.channels().apply(&self.backend, listens).await?;
-
-        // The client has had the notices of its login and of each analysis.
+        // The client has had the notices of each analysis. A reported setting differs only after ALTER SYSTEM.
         self.outbox = Default::default();
-        self.outbox.parameter_changes.extend(self.state.settings.reported());
+        let is_news = |(name, value): &(String, String)| {
+            saved.reported_settings.get(name).is_none_or(|known| known != value && name != VERSION_SETTING)
+        };
+        self.outbox.parameter_changes.extend(self.state.settings.reported().into_iter().filter(is_news));
+
+        gateway::running::end();
+        self.settle_memory();
         Ok(())
     }
 

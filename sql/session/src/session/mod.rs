@@ -73,7 +73,7 @@ mod walsender;
 
 pub use self::{
     host::{HostScope, SessionHost},
-    migration::{MigratableSession, MigrationObstacle},
+    migration::{MAX_MIGRATION_BYTES, MigratableSession, MigrationObstacle},
     node::{SqlNode, local::LocalSession},
     owner_scope::OwnerScope,
     parts::{Session, SessionLog, SessionView, SettingsEditor, TransactionAccess},

@@ -199,6 +199,10 @@ async fn add_session_rows(
     }
     let owners = LockOwners::from_sessions(&sessions);
 
+    // A session that moves is listed by two nodes for a moment. Only the copy that goes on changes its state.
+    sessions.sort_by_key(|(_, session)| (session.pid, std::cmp::Reverse(session.state_changed_us)));
+    sessions.dedup_by_key(|(_, session)| session.pid);
+
     match view {
         View::Locks => {
             for (store, lock) in &locks {

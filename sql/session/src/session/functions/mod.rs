@@ -212,8 +212,7 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
     }
 
     let signal = SignalRequest { pid, terminate, ..Default::default() };
-    // Other nodes are asked only if the session is not on this one.
-    let exists = view.gateway.backends().signal(&signal) || client.signal(signal).await?;
+    let exists = view.gateway.signal(signal).await?;
 
     let clock = Arc::clone(&view.gateway.config().clock);
     let deadline = clock.now() + Duration::from_millis(timeout_ms).min(MAX_SLEEP_DURATION);

@@ -14,7 +14,7 @@ use catalog::{
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{backend::Backend, thread::SessionThread};
 
-use crate::session::{MigratableSession, Session, StatementDescription, Step};
+use crate::session::{MigratableSession, Session, SqlNode, StatementDescription, Step};
 
 /// A [`Session`] bundled with its [`SessionThread`], so that callers need not manage the thread themselves.
 ///
@@ -32,6 +32,17 @@ impl LocalSession {
         let backend = Arc::clone(session.backend());
         let types = TypeScope::new(backend.database.id);
         LocalSession { session: Some(Box::new(session)), backend, thread: SessionThread::default(), types }
+    }
+
+    /// Creates the new copy of a session that moves to `node`; see [`SqlNode::accept_migration`].
+    pub async fn accept_migration(node: &Arc<SqlNode>, saved: MigratableSession) -> SqlResult<Self> {
+        let types = TypeScope::new(saved.database());
+        let mut thread = SessionThread::default();
+        let node = Arc::clone(node);
+        let accept = async move { node.accept_migration(&saved).await.map(Box::new) };
+
+        let session = thread.run(types.clone().run(accept)).await?;
+        Ok(LocalSession { backend: Arc::clone(session.backend()), session: Some(session), thread, types })
     }
 
     /// Makes the session run only while one of its methods is being polled. On a single-threaded runtime, sessions then
@@ -131,9 +142,11 @@ impl LocalSession {
         self.call_session_method(|session| session.copy_done()).await
     }
 
-    /// Takes over the state of another session; see [`Session::restore`].
-    pub async fn restore(&mut self, saved: MigratableSession) -> SqlResult<()> {
-        self.call_session_method(move |session| async move { session.restore(&saved).await }.boxed()).await
+    /// Ends the old copy of a session that has moved; see [`Session::finish_migration`].
+    pub async fn finish_migration(self) {
+        if let Some(session) = self.session {
+            session.finish_migration().await;
+        }
     }
 
     /// Ends the session; see [`Session::close`].

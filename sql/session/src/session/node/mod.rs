@@ -90,6 +90,9 @@ async fn maintenance_loop(node: Weak<SqlNode>) {
         if let Err(error) = live_node.gateway.release_branches().await {
             tracing::warn!(%error, "the snapshots of filled or dropped branches were not released yet");
         }
+        if let Err(error) = live_node.gateway.sweep_reserved_pids().await {
+            tracing::warn!(%error, "the process ids of sessions that have moved and ended were not freed yet");
+        }
         if let Err(error) = live_node.gateway.sweep_garbage().await {
             tracing::warn!(%error, "garbage of gateways that are gone was not deleted yet");
         }

@@ -20,12 +20,20 @@ use super::{
 use crate::session::{SettingsEditor, audit, transaction::control::in_implicit_block};
 
 impl SettingsEditor<'_> {
-    /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
-    pub(crate) fn init_settings(&mut self, startup: &Startup) -> SqlResult<()> {
+    /// Gives a new session the settings that come from the cluster and from this node.
+    pub(crate) fn init_node_settings(&mut self) {
         self.reload_system_settings();
         for (name, value) in self.gateway.client_access().into_iter().flat_map(ClientAccess::settings) {
             self.settings.set_unchecked(name, value);
         }
+
+        let locale = self.snapshot().database_locale(self.backend.database.id);
+        self.settings.set_locale(locale);
+    }
+
+    /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
+    pub(crate) fn init_settings(&mut self, startup: &Startup) -> SqlResult<()> {
+        self.init_node_settings();
         // Resetting the session's authorization makes the login role its user.
         let is_local = false;
         self.assign_setting(SESSION_AUTHORIZATION_SETTING, None, is_local)?;
@@ -57,8 +65,6 @@ impl SettingsEditor<'_> {
             sources.insert(name.to_lowercase(), "client");
         }
 
-        let locale = self.snapshot().database_locale(self.backend.database.id);
-        self.settings.set_locale(locale);
         self.settings.save_reset_values(sources);
 
         // The client gets every reported setting once, with its final value.

@@ -11,6 +11,9 @@ use super::{
     values::unknown_setting_error,
 };
 
+/// The words of `pg_settings.source` for a value from the login.
+const LOGIN_SOURCES: [&str; 5] = ["global", "database", "user", "database user", "client"];
+
 /// The values that a session has, and those to which RESET returns.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct MigratableSettings {
@@ -22,6 +25,8 @@ pub(crate) struct MigratableSettings {
     custom_name_spellings: BTreeMap<String, String>,
     #[prost(bool, tag = "4")]
     is_plpgsql_prefix_reserved: bool,
+    #[prost(btree_map = "string, string", tag = "5")]
+    login_value_sources: BTreeMap<String, String>,
 }
 
 /// The values that do not come from the node or the cluster. They go by name, because the nodes' lists may differ.
@@ -70,11 +75,13 @@ impl OwnValues {
 
 impl Settings {
     pub(crate) fn migratable(&self) -> MigratableSettings {
+        let sources = self.login_value_sources.iter().map(|(name, source)| (name.clone(), (*source).to_owned()));
         MigratableSettings {
             current: OwnValues::of(&self.values),
             at_login: OwnValues::of(&self.reset_values),
             custom_name_spellings: BTreeMap::clone(&self.custom_name_spellings),
             is_plpgsql_prefix_reserved: self.is_plpgsql_prefix_reserved,
+            login_value_sources: sources.collect(),
         }
     }
 
@@ -84,6 +91,11 @@ impl Settings {
         self.reset_values = saved.at_login.over(&self.values)?;
         self.custom_name_spellings = Arc::new(saved.custom_name_spellings.clone());
         self.is_plpgsql_prefix_reserved = saved.is_plpgsql_prefix_reserved;
+
+        let known_source = |(name, source): (&String, &String)| {
+            Some((name.clone(), LOGIN_SOURCES.into_iter().find(|known| known == source)?))
+        };
+        self.login_value_sources = Arc::new(saved.login_value_sources.iter().filter_map(known_source).collect());
 
         // `restore` adds no custom setting.
         Arc::make_mut(&mut self.values).custom.clone_from(&current.custom);

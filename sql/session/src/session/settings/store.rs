@@ -32,7 +32,7 @@ pub struct Settings {
     pub(super) values: Arc<StoredValues>,
     pub(super) reset_values: Arc<StoredValues>,
     /// `pg_settings.source` of each setting that got a value at login, by its name in lower case.
-    login_value_sources: Arc<BTreeMap<String, &'static str>>,
+    pub(super) login_value_sources: Arc<BTreeMap<String, &'static str>>,
     /// How each custom setting with a capital letter was first spelled, by its name in lower case.
     pub(super) custom_name_spellings: Arc<BTreeMap<String, String>>,
     /// The settings for the input and output formats of values.

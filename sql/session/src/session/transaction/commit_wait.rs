@@ -145,14 +145,22 @@ impl Session {
     pub(in crate::session) fn leave_gateway(&mut self) {
         let mut commits = std::mem::take(&mut self.state.transaction.commits_in_doubt);
         commits.retain(|commit| commit.peek().is_none());
-        if commits.is_empty() {
+        // If the session moved here again during this release, the release would take its advisory locks.
+        let awaits_release = self.backend.is_migrating() && self.backend.advisory.is_releasing();
+        if commits.is_empty() && !awaits_release {
             self.gateway.leave(&self.backend);
             return;
         }
 
         let gateway = Arc::clone(&self.gateway);
         let backend = Arc::clone(&self.backend);
-        let leaving = join_all(commits).map(move |_| gateway.leave(&backend));
+        let leaving = async move {
+            join_all(commits).await;
+            if awaits_release {
+                backend.advisory.freed().await;
+            }
+            gateway.leave(&backend);
+        };
         self.gateway.config().spawn.spawn(leaving.boxed());
     }
 }
