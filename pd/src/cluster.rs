@@ -28,6 +28,7 @@ use crate::{
     admin::holds::{HoldChange, Holds},
     placement_rules::PlacementRules,
     rules::DOWN_AFTER_MS,
+    stops::StopLeases,
 };
 
 /// The time without a heartbeat after which a store counts as disconnected, in ms. Stores send one heartbeat a second.
@@ -87,6 +88,11 @@ impl StoreView {
         !matches!(self.record.state(), StoreState::Removed | StoreState::Down) && !self.record.is_replaced()
     }
 
+    /// Returns whether an administrator drains the store.
+    fn is_draining(&self) -> bool {
+        self.record.state() == StoreState::Draining
+    }
+
     /// Returns whether a new data directory asks for the store's address, and the store has been silent since.
     fn is_claimed(&self, now: ClockReading) -> bool {
         let is_unanswered = |claim: &AddressClaim| self.report.as_ref().is_none_or(|r| r.at_ms <= claim.first_ms);
@@ -118,7 +124,7 @@ pub enum ReportOutcome {
 pub struct StoreSummary<'a> {
     /// The store's persisted record, with its id and labels.
     pub record: &'a wire::Store,
-    /// The store's state, such as up, down or draining.
+    /// The store's state. For planning, a store that is being drained is `Draining` also while it is silent.
     pub state: StoreState,
     /// Whether this PD has had a recent heartbeat from the store.
     pub live: bool,
@@ -181,6 +187,7 @@ pub struct Cluster {
     by_leader: BTreeMap<StoreId, Leaderships>,
     placement_rules: PlacementRules,
     holds: Holds,
+    pub(crate) stop_leases: StopLeases,
     /// Incremented whenever a region changes in a way that matters to planning.
     revision: u64,
 }
@@ -199,6 +206,7 @@ impl Default for Cluster {
             by_leader: BTreeMap::new(),
             placement_rules: PlacementRules::default(),
             holds: Holds::default(),
+            stop_leases: StopLeases::default(),
             revision: 0,
         }
     }
@@ -467,13 +475,13 @@ impl Cluster {
     fn state(&self, now: ClockReading, view: &StoreView) -> StoreState {
         match view.record.state() {
             _ if view.record.is_replaced() => StoreState::Down,
-            StoreState::Draining => StoreState::Draining,
             StoreState::Removed => StoreState::Removed,
             // The store was replaced, or is about to be.
             StoreState::Down => StoreState::Down,
             _ => match self.ms_since_heartbeat(now, view) {
                 silent_ms if silent_ms > self.down_after_ms => StoreState::Down,
                 silent_ms if silent_ms > DISCONNECTED_AFTER_MS || view.is_claimed(now) => StoreState::Disconnected,
+                _ if view.is_draining() => StoreState::Draining,
                 _ if view.status().is_some_and(|status| status.damaged) => StoreState::Damaged,
                 _ if view.status().is_some_and(|status| status.room() != DiskRoom::Enough) => StoreState::Full,
                 // A new PD has had no heartbeat from the store yet, which is no reason to call the store disconnected.
@@ -485,6 +493,12 @@ impl Cluster {
     /// Returns whether the store has reported damage of any kind, so that some of its replicas may be unreadable.
     pub(crate) fn has_damage(&self, store: StoreId) -> bool {
         self.stores.get(&store).and_then(StoreView::status).is_some_and(|status| status.damaged || status.repairing)
+    }
+
+    /// Returns whether the store has a stop lease, or has reported that it is shutting down.
+    pub(crate) fn is_stopping(&self, store: StoreId) -> bool {
+        self.stop_leases.is_promised(store)
+            || self.stores.get(&store).and_then(StoreView::status).is_some_and(|status| status.stopping)
     }
 
     /// Returns the status of all stores, for `ctl store list` and for request routing.
@@ -503,6 +517,7 @@ impl Cluster {
                 },
                 leaders: leaderships.map_or(0, |leaderships| leaderships.regions.len() as u64),
                 silent_ms: self.ms_since_heartbeat(now, view),
+                draining: view.is_draining(),
                 load: leaderships.map(|leaderships| (&leaderships.load).into()),
                 ..report.cloned().unwrap_or_default()
             }
@@ -514,7 +529,11 @@ impl Cluster {
     pub fn store_looks(&self, now: ClockReading) -> impl Iterator<Item = StoreSummary<'_>> {
         self.stores.values().map(move |view| StoreSummary {
             record: &view.record,
-            state: self.state(now, view),
+            state: if view.is_draining() && !view.record.is_replaced() {
+                StoreState::Draining
+            } else {
+                self.state(now, view)
+            },
             live: self.is_connected(now, view),
             disk: view.status().map_or((0, 0), |r| (r.capacity_bytes, r.available_bytes)),
             slow: view.report.as_ref().is_some_and(|r| r.slow),

@@ -19,6 +19,7 @@
 //! kind 12 id sequence  an administrator's operation: wire::Operation
 //! kind 13 id sequence  the hold that this operation has left: wire::Hold
 //! kind 15 id 0         the base values of the cluster's settings: wire::ClusterSettings
+//! kind 16 id store id  a stop lease: wire::StopLease
 //! ```
 //!
 //! All keys have one length, so none is a prefix of another.
@@ -42,6 +43,7 @@ const KIND_CLUSTER_ID: u32 = 11;
 const KIND_OPERATION: u32 = 12;
 const KIND_HOLD: u32 = 13;
 const KIND_BASE_SETTINGS: u32 = 15;
+const KIND_STOP_LEASE: u32 = 16;
 
 fn key(kind: u32, id: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(LEN);
@@ -105,6 +107,10 @@ pub fn operation(sequence: u64) -> Bytes {
 /// The key of the hold that an operation has left.
 pub fn hold(sequence: u64) -> Bytes {
     key(KIND_HOLD, sequence)
+}
+/// The key of a store's stop lease.
+pub fn stop_lease(store: StoreId) -> Bytes {
+    key(KIND_STOP_LEASE, store.0)
 }
 /// The range of all of PD's keys.
 pub fn all() -> KeyRange {

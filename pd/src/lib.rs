@@ -15,8 +15,8 @@
 //! PD's logic consists of pure state machines: time comes in as [`ClockReading`], and state to persist goes out as a
 //! value that [`Service`] writes before it responds. Only a few things are durable: the stores, the upper bound of
 //! issued timestamps, the clock history, the next ids, the published catalog version, the GC safe point, the disabled
-//! schedulers, the placement rules, and the operations and holds of administrators ([`admin`]). A new PD rebuilds
-//! everything else from the reports of stores and gateways.
+//! schedulers, the placement rules, the leases of [`stops`], and the operations and holds of administrators
+//! ([`admin`]). A new PD rebuilds everything else from the reports of stores and gateways.
 //!
 //! # Placement
 //!
@@ -70,6 +70,7 @@ pub mod scheduler;
 pub mod scheduling_view;
 pub mod service;
 pub mod service_safe_points;
+pub mod stops;
 pub mod succession;
 pub mod tso;
 pub mod unsafe_recovery;
@@ -109,6 +110,8 @@ pub enum Planted {
     RemovalBelowQuorum,
     /// Injected bug: timestamps follow the wall clock of PD's node, however wrong it is.
     TimestampsFollowWallClock,
+    /// Injected bug: a store that was promised a stop still counts for the stop of another.
+    StopLeaseForgotten,
 }
 
 #[cfg(test)]

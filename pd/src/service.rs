@@ -16,6 +16,7 @@ mod operators;
 mod placement;
 mod safe_point;
 mod settings;
+mod stops;
 mod stores;
 mod time;
 mod timestamps;
@@ -51,6 +52,9 @@ use crate::{
     tso::timekeeper::Timekeeper,
     violations,
 };
+
+/// The refusal of a request that is newer than this PD. Callers compare it, so it must stay as it is.
+pub const UNKNOWN_REQUEST: &str = "the request has no body this version of PD knows";
 
 /// The settings with which the service starts in a term.
 #[derive(Clone, Debug)]
@@ -200,6 +204,7 @@ impl Service {
         let (placement_rules, placement_read_ts) = placement::load(&durable)?;
         cluster.set_placement_rules(placement_rules);
         cluster.change_holds(operations::load_holds(&durable)?);
+        cluster.stop_leases = stops::load(&durable, now)?;
         let safe_point = safe_point::load(&durable, rules.gc, now)?;
 
         let mut state = State {
@@ -315,7 +320,7 @@ impl Service {
             Some(Body::CatalogLease(r)) => self.catalog_lease(now, r).await,
             Some(Body::CatalogPublish(r)) => self.catalog_publish(now, r).await,
             Some(body) => self.handle_immediate(now, body).await.map(success_outcome),
-            None => Err(RequestError::Refused("the request has no body this version of PD knows".into())),
+            None => Err(RequestError::Refused(UNKNOWN_REQUEST.into())),
         };
 
         // Leadership is confirmed after the work, so that a deposed PD never answers from outdated state.
@@ -360,6 +365,7 @@ impl Service {
             Body::Operators(r) => Out::Operators(self.list_operators(now, r)),
             Body::CancelOperator(r) => Out::CancelOperator(self.cancel_operator(now, r)?),
             Body::StoreChange(r) => Out::StoreChange(self.change_store(now, r).await?),
+            Body::MayStop(r) => Out::MayStop(self.may_stop(now, r).await?),
             Body::Schedulers(r) => Out::Schedulers(self.schedulers(r).await?),
             Body::FindRegion(r) => Out::FindRegion(self.find_region(now, r)?),
             Body::SafePoint(r) => Out::SafePoint(self.on_gc_report(now, StoreId(r.store_id), None)),
@@ -417,7 +423,13 @@ impl Service {
     fn cluster_status(&self, now: ClockReading) -> ClusterStatusResponse {
         let state = self.state.lock();
         let replaced = state.cluster.superseded_ids(now);
+        let replication = wire::Replication {
+            under_replicated_regions: violations::under_replicated(&state.cluster, &state.rules, now) as u64,
+            lagging_stores: crate::stops::lagging_stores(&state.cluster).into_iter().map(|store| store.0).collect(),
+        };
+
         ClusterStatusResponse {
+            replication: Some(replication),
             cluster_id: self.settings.cluster.0,
             pd_leader: Some(self.settings.me.into()),
             pd_term: self.settings.term.0,

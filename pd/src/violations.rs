@@ -76,19 +76,26 @@ fn default_replicas(cluster: &Cluster, rules: &Rules) -> usize {
     (members.max(1) - 1) | 1
 }
 
-/// Counts the regions that have fewer voters on connected stores than their policy asks for.
-pub fn under_replicated(cluster: &Cluster, rules: &Rules, now: ClockReading) -> usize {
+/// Returns a function that gives the number of voters that a region's policy asks for.
+pub fn replica_counts(cluster: &Cluster, rules: &Rules) -> impl Fn(&RegionView) -> usize {
     let placement_rules = cluster.placement_rules();
     let default = default_replicas(cluster, rules);
+    move |view: &RegionView| {
+        let policy = &placement_rules.policies()[placement_rules.policy_at(&view.region.range.start)];
+        policy.replicas.map_or(default, |replicas| replicas as usize)
+    }
+}
+
+/// Counts the regions that have fewer voters on connected stores than their policy asks for.
+pub fn under_replicated(cluster: &Cluster, rules: &Rules, now: ClockReading) -> usize {
+    let replica_count = replica_counts(cluster, rules);
     let is_lost = |store| {
         matches!(
             cluster.store_state(now, store),
             None | Some(StoreState::Disconnected | StoreState::Down | StoreState::Removed)
         )
     };
-    let lacks_voters = |view: &&RegionView| {
-        let policy = &placement_rules.policies()[placement_rules.policy_at(&view.region.range.start)];
-        view.voters().filter(|peer| !is_lost(peer.store)).count() < policy.replicas.map_or(default, |n| n as usize)
-    };
+    let lacks_voters =
+        |view: &&RegionView| view.voters().filter(|peer| !is_lost(peer.store)).count() < replica_count(view);
     cluster.views().filter(lacks_voters).count()
 }

@@ -18,6 +18,7 @@ pub mod keyspace;
 pub mod placement;
 pub mod region;
 pub mod settings;
+mod stop;
 pub mod store;
 pub mod timestamp;
 pub mod units;

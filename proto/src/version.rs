@@ -53,6 +53,8 @@ pub enum Feature {
     PausedJobs,
     /// The operations and holds of administrators among PD's durable records.
     StoredOperations,
+    /// The stop leases among PD's durable records.
+    StopLeases,
     /// The option `proxy` of a login rule.
     ProxyRules,
 }
@@ -72,6 +74,7 @@ impl Feature {
             | Feature::ProxyRules
             | Feature::PausedJobs
             | Feature::StoredOperations
+            | Feature::StopLeases
             | Feature::EncryptedSource
             | Feature::BackedUpBranches
             | Feature::LoggedPrepares
@@ -99,6 +102,7 @@ impl Feature {
             Feature::LoggedPrepares => "prepared transactions in backups",
             Feature::PausedJobs => "pausing the jobs of a database",
             Feature::StoredOperations => "operations that outlast a change of PD",
+            Feature::StopLeases => "reservations of stops that outlast a change of PD",
         }
     }
 }

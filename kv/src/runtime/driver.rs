@@ -149,6 +149,10 @@ pub trait Pd: Send + Sync + 'static {
     fn base_settings(&self) -> proto::settings::ClusterSettings {
         proto::settings::ClusterSettings::default()
     }
+    /// Returns whether each region keeps a quorum if `store` stops. Reserves nothing, and may take a few seconds.
+    async fn ask_may_stop(&self, _store: StoreId) -> Result<proto::wire::MayStopResponse, PdError> {
+        Err(PdError::Refused("this node has no cluster".to_owned()))
+    }
     /// Returns PD's running operators (changes to regions), and with `finished` also the recently finished ones.
     async fn operators(&self, finished: bool) -> Result<Vec<OperatorStatus>, PdError>;
     /// Asks PD to split regions at `keys`. Returns the ids of the split operations that PD has started; none if all

@@ -15,6 +15,7 @@ macro_rules! ask {
 
 mod admin;
 mod search;
+mod stops;
 mod timestamps;
 
 use std::{
@@ -307,6 +308,10 @@ impl kv::Pd for PdClient {
 
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError> {
         Ok(ask!(self, GetStores(GetStoresRequest {}))?.stores)
+    }
+
+    async fn ask_may_stop(&self, store: StoreId) -> Result<wire::MayStopResponse, PdError> {
+        self.may_stop(store, wire::StopAction::Ask).await
     }
 
     async fn operators(&self, finished: bool) -> Result<Vec<wire::OperatorStatus>, PdError> {

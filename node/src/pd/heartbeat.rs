@@ -72,6 +72,9 @@ struct ReportedRegion {
     applied: LogIndex,
     /// The peers that have caught up with the log. PD waits for a learner to appear here before it promotes it.
     caught_up_peers: Vec<PeerId>,
+    /// Whether a peer that answers lacks committed entries. The region is then reported with each periodic heartbeat,
+    /// from which PD tells whether that peer keeps up.
+    has_trailing_peer: bool,
     /// Whether the region has since got another affinity (the gateway that uses it most), or an urgent size.
     is_outdated: bool,
 }
@@ -155,6 +158,7 @@ fn reported_region(replica: &ReplicaStatus) -> ReportedRegion {
         term: replica.view.term,
         applied: replica.applied,
         caught_up_peers: replica.progress.iter().filter(is_caught_up).map(|p| p.peer).collect(),
+        has_trailing_peer: replica.progress.iter().any(|p| p.active && p.matched < replica.committed),
         is_outdated: false,
     }
 }
@@ -177,8 +181,9 @@ impl HeartbeatReporter {
             let before = self.reported.get(&r.view.region.id);
             // If only the region's applied index has changed, report it with the next periodic heartbeat and not at
             // once.
-            before.is_none_or(|b| b.urgent_fields() != now.urgent_fields() || (beat && *b != now))
-                || (beat && self.resized_regions.contains(&r.view.region.id))
+            before.is_none_or(|b| {
+                b.urgent_fields() != now.urgent_fields() || (beat && (*b != now || now.has_trailing_peer))
+            }) || (beat && self.resized_regions.contains(&r.view.region.id))
         };
 
         let partial_report = |regions: Vec<&'a ReplicaStatus>, leaders: usize| {
@@ -212,7 +217,8 @@ impl HeartbeatReporter {
     fn on_accepted(&mut self, now: Instant, pd_term: u64, due: &DueReport<'_>) -> bool {
         self.last_report_at = Some(now);
         if due.periodic {
-            self.reported_change_count = Some(due.change_count);
+            let has_trailing_peer = due.regions.iter().any(|r| reported_region(r).has_trailing_peer);
+            self.reported_change_count = (!has_trailing_peer).then_some(due.change_count);
             self.leaders = due.leaders;
         }
 

@@ -277,7 +277,7 @@ impl PdRole {
         }
         let request = match request.body {
             Some(Body::ReportWaits(report)) => return self.detect_deadlocks(report),
-            Some(Body::Operations(_)) => return self.call_to_the_end(service, request).await,
+            Some(Body::Operations(_) | Body::MayStop(_)) => return self.call_to_the_end(service, request).await,
             body => PdRequest { body, ..request },
         };
 

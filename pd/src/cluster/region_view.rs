@@ -73,6 +73,8 @@ pub struct RegionView {
     pub applied_index: u64,
     /// The leader's commit index.
     pub committed_index: u64,
+    /// The commit index of the previous report, or of this one if it is the first.
+    pub earlier_committed_index: u64,
     /// The approximate size of the region's data, in bytes.
     pub approximate_bytes: u64,
     /// The approximate number of keys in the region.
@@ -104,6 +106,7 @@ impl RegionView {
             term: Term(0),
             applied_index: 0,
             committed_index: 0,
+            earlier_committed_index: 0,
             approximate_bytes: 0,
             approximate_keys: 0,
             append_key: None,
@@ -124,8 +127,12 @@ impl RegionView {
         if is_known || self.load.score() >= before.score() { self.load } else { before }
     }
 
-    /// Carries the load and affinity history over from `old`, the region's previous report.
+    /// Carries the history of commits, load and affinity over from `old`, the region's previous report.
     pub(super) fn inherit_history(&mut self, now: ClockReading, old: &RegionView) {
+        if old.term.0 > 0 {
+            self.earlier_committed_index = old.committed_index.min(self.committed_index);
+        }
+
         let led_by = |view: &RegionView| view.leader.map(|leader| leader.store);
         let stays = led_by(old) == led_by(self);
         self.load_before = if stays { old.load_before } else { (old.load_at(now), now.monotonic_ms) };
@@ -202,6 +209,18 @@ impl RegionView {
                 p.active && !p.needs_snapshot && p.matched.saturating_add(CAUGHT_UP_ENTRIES) >= self.committed_index
             })
     }
+    /// Returns whether the peer answers its leader, and has all that was committed at the previous report, about a
+    /// second earlier. Unlike a number of entries, that bounds how long a commit would wait for the peer.
+    pub fn is_current(&self, peer: &Peer) -> bool {
+        let keeps_up = |p: &PeerProgress| p.active && !p.needs_snapshot && p.matched >= self.earlier_committed_index;
+        self.leader.is_some_and(|l| l.id == peer.id) || self.progress_of(peer.id).is_some_and(keeps_up)
+    }
+    /// Returns the voters that the region has once it has left its joint state, and made this membership change.
+    pub fn voters_after(&self, promote: &[StoreId], demote: &[StoreId]) -> Vec<&Peer> {
+        let stays =
+            |p: &Peer| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter) && !demote.contains(&p.store);
+        self.region.peers.iter().filter(|p| stays(p) || promote.contains(&p.store)).collect()
+    }
     /// Returns whether the region has a leader, is in no joint state, and all its voters have caught up.
     pub fn is_settled(&self) -> bool {
         self.leader.is_some() && !self.is_joint() && self.voters().all(|p| self.is_caught_up(p))
@@ -218,6 +237,7 @@ impl TryFrom<RegionStatus> for RegionView {
             term: Term(s.term),
             applied_index: s.applied_index,
             committed_index: s.committed_index,
+            earlier_committed_index: s.committed_index,
             approximate_bytes: s.approximate_bytes,
             approximate_keys: s.approximate_keys,
             append_key: Some(s.append_key).filter(|key| !key.is_empty()),

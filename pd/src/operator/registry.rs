@@ -24,6 +24,8 @@ const COOL_DOWN_MS: u64 = 60_000;
 /// The number of times that a region's leader may refuse a step before PD gives up the whole operator. It is more than
 /// one, because a leader also refuses a step that merely comes too early, such as the promotion of a lagging learner.
 pub const REFUSALS_MAX: u32 = 3;
+/// For how long a step that was sent may still take effect after its operator was given up, in ms.
+const STEP_LINGERS_MS: u64 = 10_000;
 /// The number of low bits of an operator id that hold a counter. The higher bits hold PD's term.
 const COUNT_BITS: u32 = 24;
 
@@ -76,8 +78,7 @@ impl Operators {
         if plan.kind != Kind::Admin && self.is_cooling(now, plan) {
             return Err(format!("{} did not succeed on region {} just now", plan.rule, plan.region.0));
         }
-        let live = |store| cluster.is_live(now, store);
-        match plan.steps.first().and_then(|step| self.unsafe_reason(step, view, &live)) {
+        match plan.steps.first().and_then(|step| self.unsafe_reason(step, view, cluster, now)) {
             Some(reason) => Err(reason),
             None => Ok(replaced),
         }
@@ -170,21 +171,20 @@ impl Operators {
     }
 
     #[cfg(not(feature = "planted-bugs"))]
-    fn unsafe_reason(&self, step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool) -> Option<String> {
-        safety::objection(step, view, live)
+    fn unsafe_reason(&self, step: &Step, view: &RegionView, cluster: &Cluster, now: ClockReading) -> Option<String> {
+        safety::objection(step, view, cluster, now)
     }
     #[cfg(feature = "planted-bugs")]
-    fn unsafe_reason(&self, step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool) -> Option<String> {
-        safety::objection(step, view, live).filter(|_| !self.skip_safety_check)
+    fn unsafe_reason(&self, step: &Step, view: &RegionView, cluster: &Cluster, now: ClockReading) -> Option<String> {
+        safety::objection(step, view, cluster, now).filter(|_| !self.skip_safety_check)
     }
 
     /// Returns the steps that are due for the regions that `store` leads, and marks them as sent.
     pub fn steps_for(&mut self, now: ClockReading, store: StoreId, cluster: &Cluster) -> Vec<RegionStep> {
-        let live = |store| cluster.is_live(now, store);
         let mut steps = Vec::new();
         for (id, view) in self.due_operators(now, store, cluster) {
             let op = &self.running[&id];
-            let (unsafe_reason, step) = match self.unsafe_reason(&op.plan.steps[op.step_index], view, &live) {
+            let (unsafe_reason, step) = match self.unsafe_reason(&op.plan.steps[op.step_index], view, cluster, now) {
                 Some(reason) => (Some(reason), None),
                 None => (None, describe::for_store(op, op.step_index, view, cluster)),
             };
@@ -215,10 +215,9 @@ impl Operators {
 
     /// Returns whether [`Operators::steps_for`] would return any step.
     pub fn has_steps_for(&self, now: ClockReading, store: StoreId, cluster: &Cluster) -> bool {
-        let live = |store| cluster.is_live(now, store);
         self.due_operators(now, store, cluster).into_iter().any(|(id, view)| {
             let op = &self.running[&id];
-            self.unsafe_reason(&op.plan.steps[op.step_index], view, &live).is_none()
+            self.unsafe_reason(&op.plan.steps[op.step_index], view, cluster, now).is_none()
                 && describe::for_store(op, op.step_index, view, cluster).is_some()
         })
     }
@@ -250,6 +249,14 @@ impl Operators {
             self.finished.pop_front();
         }
         self.finished.push_back(FinishedOperator { operator, outcome, at_ms: now.monotonic_ms });
+    }
+
+    /// Returns the steps that were sent and may yet take effect, each with its region.
+    pub fn sent_steps(&self, now: ClockReading) -> impl Iterator<Item = (RegionId, &Step)> {
+        let is_recent = move |f: &&FinishedOperator| now.monotonic_ms.saturating_sub(f.at_ms) < STEP_LINGERS_MS;
+        let just_ended = self.finished.iter().rev().take_while(is_recent).map(|f| &f.operator);
+        let senders = self.running.values().chain(just_ended).filter(|op| op.last_sent.is_some());
+        senders.filter_map(|op| Some((op.plan.region, op.plan.steps.get(op.step_index)?)))
     }
 
     /// The running operators, oldest first.

@@ -3,13 +3,15 @@
 use proto::{Peer, PeerRole, StoreId};
 
 use super::Step;
-use crate::cluster::RegionView;
+use crate::{ClockReading, Cluster, cluster::RegionView};
 
-/// Returns why the step is unsafe now, or `None` if it is safe. `live` tells whether a store has a recent heartbeat.
-pub fn objection(step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool) -> Option<String> {
+/// Returns why the step is unsafe now, or `None` if it is safe.
+pub fn objection(step: &Step, view: &RegionView, cluster: &Cluster, now: ClockReading) -> Option<String> {
+    let live = &|store: StoreId| cluster.is_live(now, store);
     match step {
         Step::AddLearner { store, .. } => (!live(*store)).then(|| format!("{store} is not there")),
-        Step::Joint { promote, demote } => unsafe_joint_reason(promote, demote, view, live),
+        Step::Joint { promote, demote } => unsafe_joint_reason(promote, demote, view, live)
+            .or_else(|| broken_promise_reason(promote, demote, view, cluster, now)),
         Step::Remove { store } => match view.region.peer_on(*store).map(|p| p.role) {
             Some(PeerRole::Learner) | None => None,
             Some(_) => Some(format!("the peer on {store} votes: it must be demoted first")),
@@ -51,12 +53,31 @@ fn unsafe_joint_reason(
         }
     }
 
-    let votes = |p: &&Peer| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter);
-    let after = |p: &&Peer| (votes(p) && !demote.contains(&p.store)) || promote.contains(&p.store);
-    let peers = &view.region.peers;
     // A joint configuration needs a quorum of the old voters and one of the new voters.
-    quorum_loss_reason("as it is", peers.iter().filter(votes), view, live)
-        .or_else(|| quorum_loss_reason("as it would be", peers.iter().filter(after), view, live))
+    quorum_loss_reason("as it is", view.voters_after(&[], &[]).into_iter(), view, live)
+        .or_else(|| quorum_loss_reason("as it would be", view.voters_after(promote, demote).into_iter(), view, live))
+}
+
+/// Returns an objection if the region's quorum would need a store that was promised a stop.
+fn broken_promise_reason(
+    promote: &[StoreId],
+    demote: &[StoreId],
+    view: &RegionView,
+    cluster: &Cluster,
+    now: ClockReading,
+) -> Option<String> {
+    // Leaving a joint state only drops one of its two quorums.
+    if promote.is_empty() && demote.is_empty() {
+        return None;
+    }
+
+    let voters = view.voters_after(promote, demote);
+    let promised = voters.iter().find(|peer| cluster.stop_leases.is_promised(peer.store))?.store;
+    let counts =
+        |peer: &Peer| !cluster.is_stopping(peer.store) && cluster.is_live(now, peer.store) && view.is_current(peer);
+    let current_voters = voters.iter().filter(|peer| counts(peer)).count();
+    (current_voters * 2 <= voters.len())
+        .then(|| format!("a quorum would need {promised}, which is reserved for a stop"))
 }
 
 fn quorum_loss_reason<'a>(
@@ -79,7 +100,7 @@ fn quorum_loss_reason<'a>(
 /// Implements the test-only bug `Planted::RemovalBelowQuorum`: returns plans that remove a live voter from each region
 /// that already has a dead one.
 #[cfg(feature = "planted-bugs")]
-pub(crate) fn removals_below_quorum(now: crate::ClockReading, cluster: &crate::Cluster) -> Vec<super::Plan> {
+pub(crate) fn removals_below_quorum(now: ClockReading, cluster: &Cluster) -> Vec<super::Plan> {
     let removal = |view: &RegionView| {
         let dead = view.voters().any(|p| !cluster.is_live(now, p.store));
         let alive = |p: &&Peer| cluster.is_live(now, p.store) && !view.is_led_by(p.store);

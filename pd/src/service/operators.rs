@@ -41,6 +41,7 @@ pub(super) fn disabled_schedulers(durable: &Records) -> Result<Vec<String>, Meta
 impl Service {
     /// Advances the running operations and operators and, once a second, plans new ones. Call it a few times a second.
     pub async fn plan(&self, now: ClockReading) -> Result<(), MetaError> {
+        self.end_stop_leases(now).await?;
         self.advance_operations(now).await?;
 
         let plans = {

@@ -15,6 +15,7 @@ use super::status::refusal_status;
 pub(crate) fn cluster(status: wire::ClusterStatusResponse, serves_sql: bool) -> api::Cluster {
     let history = ClockHistory::from(status.clock_history.unwrap_or_default());
     let encryption = EncryptionCounts::of(status.stores.iter().filter_map(|status| status.store.as_ref()));
+    let replication = status.replication.unwrap_or_default();
     api::Cluster {
         id: format!("{:016x}", status.cluster_id),
         ready: status.ready,
@@ -32,6 +33,8 @@ pub(crate) fn cluster(status: wire::ClusterStatusResponse, serves_sql: bool) -> 
         gc_safe_point: status.safe_point.map_or(0, |safe_point| safe_point.refuse_below),
         version: status.version.unwrap_or_default().active,
         encryption: encryption.name().to_owned(),
+        under_replicated_regions: replication.under_replicated_regions,
+        lagging_store_ids: replication.lagging_stores,
     }
 }
 
@@ -68,7 +71,38 @@ pub(crate) fn store(status: wire::StoreStatus) -> api::Store {
         snapshots_sent: snapshots.sent,
         snapshots_received: snapshots.received,
         snapshots_running: snapshots.sending + snapshots.receiving,
+        draining: status.draining || state == api::StoreState::Draining,
     }
+}
+
+pub(crate) fn may_stop(response: wire::MayStopResponse) -> api::MayStopResponse {
+    let obstacle = |obstacle: wire::StopObstacle| api::StopObstacle {
+        region_id: obstacle.region_id,
+        current_voters: obstacle.current_voters,
+        quorum: obstacle.quorum,
+        unfit_voters: obstacle.unfit_voters.into_iter().map(unfit_voter).collect(),
+        lacks_leader: obstacle.lacks_leader,
+    };
+    api::MayStopResponse {
+        may_stop: response.may_stop,
+        reason: response.reason,
+        reserved: response.is_reserved,
+        obstacles: response.obstacles.into_iter().map(obstacle).collect(),
+        blocking_region_count: response.blocking_regions,
+        unreplicated_region_count: response.unreplicated_regions,
+    }
+}
+
+fn unfit_voter(voter: wire::UnfitVoter) -> api::UnfitVoter {
+    let trouble = match voter.trouble() {
+        wire::VoterTrouble::Silent | wire::VoterTrouble::Unconfirmed => api::VoterTrouble::Silent,
+        wire::VoterTrouble::Unreachable => api::VoterTrouble::Unreachable,
+        wire::VoterTrouble::Lagging => api::VoterTrouble::Lagging,
+        wire::VoterTrouble::Rebuilding => api::VoterTrouble::Rebuilding,
+        wire::VoterTrouble::Damaged => api::VoterTrouble::Damaged,
+        wire::VoterTrouble::Stopping => api::VoterTrouble::Stopping,
+    };
+    api::UnfitVoter { store_id: voter.store_id, trouble: trouble.into() }
 }
 
 fn load(load: wire::RegionLoad) -> api::Load {

@@ -7,7 +7,7 @@ use gateway::{login::Verifier, past::PurgeProgress};
 use kv::Pd;
 use platform::admin_api::{self as api, admin_server::Admin, duration_of_ms, time_of_ms};
 use proto::{
-    Timestamp,
+    StoreId, Timestamp,
     wire::{
         self, MergeRegionRequest, MoveLeaderRequest, MovePeerRequest, OperatorsRequest, SchedulersRequest, StoreChange,
         StoreChangeRequest, operation::Goal, operations_request::Action, plan_request::Kind,
@@ -55,7 +55,7 @@ fn operation_id(id: String) -> Result<String, Status> {
 #[async_trait]
 impl Admin for AdminService {
     async fn get_cluster(&self, _: Request<api::GetClusterRequest>) -> Answer<api::Cluster> {
-        let status = self.pd()?.cluster_status().await.map_err(pd_status)?;
+        let status = self.pd()?.cluster_status_with_replication().await.map_err(pd_status)?;
         Ok(Response::new(messages::cluster(status, self.gateway().is_ok())))
     }
 
@@ -164,6 +164,28 @@ impl Admin for AdminService {
 
     async fn get_store(&self, request: Request<api::GetStoreRequest>) -> Answer<api::Store> {
         self.store(request.into_inner().store_id).await.map(Response::new)
+    }
+
+    async fn may_stop(&self, request: Request<api::MayStopRequest>) -> Answer<api::MayStopResponse> {
+        let api::MayStopRequest { store_id, reserve } = request.into_inner();
+        let store = StoreId(required("store_id", store_id)?);
+        let action = if reserve { wire::StopAction::Reserve } else { wire::StopAction::Ask };
+        let response = self.pd()?.may_stop(store, action).await.map_err(pd_lookup_status)?;
+        Ok(Response::new(messages::may_stop(response)))
+    }
+
+    async fn stop_node(&self, request: Request<api::StopNodeRequest>) -> Answer<()> {
+        let api::StopNodeRequest { cluster_id, store_id } = request.into_inner();
+        required("store_id", store_id)?;
+        // Another node may have the address by now, even one of another cluster.
+        let own = self.node.running_store().map(|(cluster, store)| (format!("{:016x}", cluster.0), store.0));
+        if !own.is_some_and(|(cluster, store)| cluster == cluster_id && store == store_id) {
+            return Err(Status::failed_precondition(format!("this node is not store {store_id} of that cluster")));
+        }
+
+        tracing::info!("an administrator stops the cluster");
+        self.node.ask_to_stop();
+        Ok(Response::new(()))
     }
 
     async fn drain_store(&self, request: Request<api::DrainStoreRequest>) -> Answer<api::Operation> {

@@ -36,7 +36,7 @@ function actions(store) {
       `PD drains store ${id}.`,
     );
   const undrain = () => act("action", { action: "undrain", store: id }, `Store ${id} takes replicas again.`);
-  const change = store.state === "draining" ? button("Stop draining", undrain) : button("Drain", drain);
+  const change = store.is_draining ? button("Stop draining", undrain) : button("Drain", drain);
   return h(".actions", state.session.admin && change, demoNode(store) && demoButton(demoNode(store), true));
 }
 

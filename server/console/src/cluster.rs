@@ -57,6 +57,8 @@ pub struct StoreView {
     pub clock_skew_ms: i64,
     /// Whether another data directory has taken the store's place, so that its replicas are being rebuilt.
     pub is_replaced: bool,
+    /// Whether the store is being drained. Its state says so only while it reports.
+    pub is_draining: bool,
     /// Whether the store's files are encrypted, if it has told.
     pub is_encrypted: Option<bool>,
 }
@@ -82,6 +84,7 @@ impl StoreView {
             relayed_stores: status.relayed_stores.clone(),
             clock_skew_ms: status.clock_skew_ms,
             is_replaced: store.is_replaced(),
+            is_draining: status.draining,
             is_encrypted: store.is_encrypted(),
         })
     }

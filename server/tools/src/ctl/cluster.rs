@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{
     Client, EndpointOptions, LOOK_AGAIN_AFTER, WaitOptions, describe_status, message, operation::Change, parse_timeout,
-    utc_text,
+    stop, utc_text,
 };
 use crate::output::{Output, render_fields};
 
@@ -27,15 +27,21 @@ const HEARTBEAT_PATIENCE: Duration = Duration::from_secs(2);
 pub(super) enum ClusterCommand {
     /// Shows whether the cluster is ready, its numbers of stores and regions, and the PD leader.
     Status,
-    /// Waits until every region has a leader, each store with replicas reports, the replicas of replaced stores are
-    /// rebuilt, and the node at --endpoint serves SQL.
+    /// Waits until every region has a leader and all its replicas, each replica is current, and the node at --endpoint
+    /// serves SQL.
     WaitReady {
         /// The maximum time to wait.
         #[arg(long, value_name = "DURATION", default_value = "1min", value_parser = parse_timeout)]
         timeout: Duration,
-        /// Does not wait for stores that are down. Stopping a further node may then cost a quorum.
+        /// Waits only until the cluster serves: not for stores that are down, nor for replicas that lag or are missing.
         #[arg(long)]
         allow_absent: bool,
+    },
+    /// Stops all nodes at once, without asking whether they may stop.
+    Stop {
+        /// The maximum time to wait until they have closed their ports.
+        #[arg(long, value_name = "DURATION", default_value = "1min", value_parser = parse_timeout)]
+        timeout: Duration,
     },
     /// Confirms that the cluster's time is right after a jump of its clocks. Rows then expire by that time. This cannot
     /// be undone, so first compare the time in `cluster status` with a clock that you trust.
@@ -72,6 +78,7 @@ pub(super) async fn run(
         ClusterCommand::WaitReady { timeout, allow_absent } => {
             wait_ready(client, remote, *timeout, *allow_absent, output).await
         }
+        ClusterCommand::Stop { timeout } => stop::stop_cluster(client, remote, *timeout, output).await,
         ClusterCommand::ConfirmTime => confirm_time(client, output).await,
         ClusterCommand::Purge { timeout } => purge(client, *timeout, output).await,
         ClusterCommand::FinalizeUpgrade { timeout } => finalize_upgrade(client, *timeout, output).await,
@@ -126,7 +133,9 @@ async fn show_status(client: &mut Client, output: Output) -> anyhow::Result<Stri
         let status = fetch_status(client).await?;
         let absent = absent_stores(&status, waited);
         let are_all_long_silent = absent == absent_stores(&status, waited + HEARTBEAT_PATIENCE);
-        if are_all_long_silent || waited >= HEARTBEAT_PATIENCE {
+        // A replica may seem to lag until its leader's next report.
+        let is_clear = are_all_long_silent && (status.lagging_store_ids.is_empty() || !absent.is_empty());
+        if is_clear || waited >= HEARTBEAT_PATIENCE {
             return Ok(render_status(&status, &absent, output));
         }
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
@@ -141,12 +150,14 @@ pub(crate) fn render_last_status(status: &Cluster, output: Output) -> String {
 fn render_status(status: &Cluster, absent_stores: &[u64], output: Output) -> String {
     let fields = [
         ("cluster_id", json!(status.id)),
-        ("ready", json!(status.ready && absent_stores.is_empty())),
+        ("ready", json!(status.ready && absent_stores.is_empty() && replication_gap(status).is_none())),
         ("serves_sql", json!(status.serves_sql)),
         ("stores", json!(status.stores.len())),
         ("absent_stores", json!(absent_stores)),
         ("regions", json!(status.region_count)),
         ("regions_without_leader", json!(status.regions_without_leader)),
+        ("under_replicated_regions", json!(status.under_replicated_regions)),
+        ("lagging_stores", json!(status.lagging_store_ids)),
         ("replicas_to_rebuild", json!(status.replicas_to_rebuild)),
         ("pd_leader_store", json!(status.pd.map(|pd| pd.store_id))),
         ("pd_term", json!(status.pd_term)),
@@ -175,6 +186,16 @@ fn absent_stores(cluster: &Cluster, duration: Duration) -> Vec<u64> {
     stores.filter(|store| store.state() != StoreState::Removed).map(|store| store.id).collect()
 }
 
+/// Returns what the regions lack of their replicas, if anything.
+fn replication_gap(cluster: &Cluster) -> Option<String> {
+    if cluster.under_replicated_regions > 0 {
+        let count = cluster.under_replicated_regions;
+        return Some(format!("{count} regions have too few replicas; see `flaredb ctl region list`"));
+    }
+    let lagging = &cluster.lagging_store_ids;
+    (!lagging.is_empty()).then(|| format!("the stores {lagging:?} have replicas that are catching up"))
+}
+
 async fn wait_ready(
     client: &mut Client,
     remote: &EndpointOptions,
@@ -191,7 +212,8 @@ async fn wait_ready(
         reason = match client.get_cluster(GetClusterRequest {}).await.map(tonic::Response::into_inner) {
             Ok(cluster) if cluster.ready && cluster.serves_sql => {
                 let absent = absent_stores(&cluster, waited.min(HEARTBEAT_PATIENCE));
-                if absent.is_empty() || allows_absent {
+                let gap = replication_gap(&cluster);
+                if allows_absent || (absent.is_empty() && gap.is_none()) {
                     let fields = [
                         ("ready", json!(true)),
                         ("regions", json!(cluster.region_count)),
@@ -205,10 +227,12 @@ async fn wait_ready(
                     SystemClock.sleep(LOOK_AGAIN_AFTER).await;
                     continue;
                 }
-                format!(
-                    "the stores {absent:?} have replicas, and do not report. Start their nodes, or give them up with \
-                     `flaredb ctl store remove`. With --allow-absent the command does not wait for them"
-                )
+                gap.filter(|_| absent.is_empty()).unwrap_or_else(|| {
+                    format!(
+                        "the stores {absent:?} have replicas, and do not report. Start their nodes, or give them up \
+                         with `flaredb ctl store remove`. With --allow-absent the command does not wait for them"
+                    )
+                })
             }
             Ok(cluster) if cluster.ready => "this node does not serve SQL yet".to_owned(),
             Ok(cluster) if cluster.replicas_to_rebuild > 0 => format!(

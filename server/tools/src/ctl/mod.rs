@@ -10,6 +10,7 @@ mod login;
 mod operation;
 mod operator;
 pub(crate) mod region;
+mod stop;
 pub(crate) mod store;
 mod unsafe_recover;
 mod verify;
@@ -51,13 +52,13 @@ pub struct CtlOptions {
 
 #[derive(Debug, Subcommand)]
 enum CtlCommand {
-    /// Shows the status of the cluster, or waits until it is ready.
+    /// Shows the status of the cluster, waits until it is ready, or stops it.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Inspects and changes regions (key ranges) and their replicas.
     #[command(subcommand)]
     Region(region::RegionCommand),
-    /// Inspects, drains and removes stores.
+    /// Inspects, drains and removes stores, and tells whether one may stop.
     #[command(subcommand)]
     Store(store::StoreCommand),
     /// Lists, awaits and cancels operations, the long changes that administrators have asked for.

@@ -1,21 +1,41 @@
 //! The subcommand `ctl store`.
 
+use std::time::Duration;
+
 use clap::Subcommand;
-use platform::admin_api::{GetStoreRequest, ListStoresRequest, Store, UndrainStoreRequest, ms_of};
+use platform::admin_api::{GetStoreRequest, ListStoresRequest, Store, StoreState, UndrainStoreRequest, ms_of};
 use proto::units::format_size;
 use serde_json::json;
 
-use super::{Client, WaitOptions, message, operation::Change, region::requests_per_second};
+use super::{Client, WaitOptions, message, operation::Change, parse_timeout, region::requests_per_second, stop};
 use crate::output::{Column, Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum StoreCommand {
-    /// Lists all stores. `store show` and `--output json` have more fields.
-    List,
+    /// Lists the stores. `store show` and `--output json` have more fields.
+    List {
+        /// Also lists the stores that were removed.
+        #[arg(long)]
+        all: bool,
+    },
     /// Shows one store.
     Show {
         /// The store's id.
         id: u64,
+    },
+    /// Tells whether each region keeps a quorum of current replicas if a store stops. Exits with 1 if not.
+    MayStop {
+        /// The store's id.
+        id: u64,
+        /// With a yes, reserves the stop for a minute or until the store is back, so that no other stop counts on it.
+        #[arg(long)]
+        reserve: bool,
+        /// Asks until the answer is yes.
+        #[arg(long)]
+        wait: bool,
+        /// The maximum time to wait.
+        #[arg(long, value_name = "DURATION", default_value = "5min", value_parser = parse_timeout, requires = "wait")]
+        timeout: Duration,
     },
     /// Moves all leaderships and replicas off a store; it stays a member, and can be used again with `up`.
     Drain {
@@ -40,12 +60,16 @@ pub(super) enum StoreCommand {
 
 pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output) -> anyhow::Result<String> {
     let (store_id, change, patience) = match *verb {
-        StoreCommand::List => {
-            let stores = message(client.list_stores(ListStoresRequest {}).await)?.stores;
+        StoreCommand::List { all } => {
+            let mut stores = message(client.list_stores(ListStoresRequest {}).await)?.stores;
+            stores.retain(|store| all || store.state() != StoreState::Removed);
             let columns = if output == Output::Table { SUMMARY_COLUMNS } else { COLUMNS };
             return Ok(Table::of(&stores, columns).render(output));
         }
         StoreCommand::Show { id } => return show(client, id, output).await,
+        StoreCommand::MayStop { id, reserve, wait, timeout } => {
+            return stop::may_stop(client, id, reserve, wait.then_some(timeout), output).await;
+        }
         StoreCommand::Up { id } => {
             let store = message(client.undrain_store(UndrainStoreRequest { store_id: id }).await)?;
             return Ok(Table::of(&[store], COLUMNS).render_one(output));
@@ -91,6 +115,7 @@ pub(crate) const COLUMNS: &[Column<Store>] = &[
     ("id", |store| json!(store.id)),
     ("address", |store| json!(store.address)),
     ("state", |store| json!(state_name(store))),
+    ("draining", |store| json!(store.draining)),
     ("regions", |store| json!(store.replica_count)),
     ("leaders", |store| json!(store.leader_count)),
     ("silent_ms", |store| json!(ms_of(store.silence))),

@@ -70,7 +70,8 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
         policies.push(("the system tables, which have as many replicas as any table".to_owned(), old, system));
     }
 
-    let stores = gateway.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
+    let stores = gateway.config().pd.stores().await?.into_iter();
+    let stores = stores.filter(|status| !status.draining).filter_map(|status| status.store);
     let stays = |store: &Store| !matches!(store.state(), StoreState::Down | StoreState::Draining | StoreState::Removed);
     let stores = Vec::from_iter(stores.filter(stays));
     let Some((subject, reason)) =

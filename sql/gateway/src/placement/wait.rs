@@ -68,7 +68,12 @@ struct Awaited<'a> {
 
 /// Returns the stores that belong to the cluster.
 pub(super) async fn stores(pd: &dyn kv::Pd) -> SqlResult<Vec<Store>> {
-    let stores = pd.stores().await?.into_iter().filter_map(|status| status.store);
+    // No replica goes to a store that is being drained, whether it reports or not.
+    let record = |status: proto::wire::StoreStatus| {
+        let store = status.store?;
+        Some(if status.draining { Store { state: StoreState::Draining.into(), ..store } } else { store })
+    };
+    let stores = pd.stores().await?.into_iter().filter_map(record);
     Ok(stores.filter(|store| store.state() != StoreState::Removed).collect())
 }
 
