@@ -9,6 +9,7 @@ x-node: &node
   # The image is loaded from the release's archive. A public registry may have another image of the same name.
   pull_policy: ${FLAREDB_PULL_POLICY:-never}
   restart: unless-stopped
+  # `docker compose down` stops all nodes at once, so they wait for no quorum and no pool, only for open transactions.
   stop_grace_period: 60s
   read_only: true
   tmpfs: [/tmp]
@@ -28,6 +29,7 @@ services:
       start --insecure --data-dir=/var/lib/flaredb --memory=${FLAREDB_MEMORY:-1GiB}
       --listen=0.0.0.0:26257 --sql-listen=0.0.0.0:5433 --http-listen=0.0.0.0:8080
       --advertise=node1:26257 --join=node1:26257,node2:26257,node3:26257
+      --stop-quorum-timeout=0 --stop-unready-time=0 --stop-session-timeout=0
     ports: ["127.0.0.1:5433:5433", "127.0.0.1:8080:8080"]
     volumes: ["data1:/var/lib/flaredb"]
 
@@ -37,6 +39,7 @@ services:
       start --insecure --data-dir=/var/lib/flaredb --memory=${FLAREDB_MEMORY:-1GiB}
       --listen=0.0.0.0:26257 --sql-listen=0.0.0.0:5433 --http-listen=0.0.0.0:8080
       --advertise=node2:26257 --join=node1:26257,node2:26257,node3:26257
+      --stop-quorum-timeout=0 --stop-unready-time=0 --stop-session-timeout=0
     ports: ["127.0.0.1:5434:5433", "127.0.0.1:8081:8080"]
     volumes: ["data2:/var/lib/flaredb"]
 
@@ -46,6 +49,7 @@ services:
       start --insecure --data-dir=/var/lib/flaredb --memory=${FLAREDB_MEMORY:-1GiB}
       --listen=0.0.0.0:26257 --sql-listen=0.0.0.0:5433 --http-listen=0.0.0.0:8080
       --advertise=node3:26257 --join=node1:26257,node2:26257,node3:26257
+      --stop-quorum-timeout=0 --stop-unready-time=0 --stop-session-timeout=0
     ports: ["127.0.0.1:5435:5433", "127.0.0.1:8082:8080"]
     volumes: ["data3:/var/lib/flaredb"]
 

@@ -10,6 +10,7 @@ use std::{
     collections::BTreeMap,
     net::{SocketAddr, ToSocketAddrs},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::{Context, bail, ensure};
@@ -25,7 +26,7 @@ use platform::{
 use proto::{
     placement::is_label_word,
     settings::{ClusterSettings, Setting},
-    units::parse_size,
+    units::{parse_duration, parse_size},
     wire::Build,
 };
 
@@ -47,6 +48,21 @@ const JOIN_ADVICE: &str = "name the founders' gRPC addresses, or this node's own
 
 /// The default rate of the scrubber, in bytes a second. At this pace a terabyte takes a day and a half.
 const SCRUB_RATE: u64 = 8 << 20;
+
+/// The defaults of the flags `--stop-…`. The files in `packaging` allow a stop their sum.
+const STOP_TIMES: StopTimes = StopTimes {
+    // Another node can stop in all its phases, and start again.
+    quorum_timeout: Duration::from_secs(120),
+    // A balancer can ask twice, 5 s apart.
+    unready_time: Duration::from_secs(10),
+    session_timeout: Duration::from_secs(30),
+    transaction_timeout: Duration::from_secs(10),
+    leader_timeout: Duration::from_secs(10),
+};
+/// The default of `--stop-transaction-timeout` with `--container`. Docker kills a container 10 s after its SIGTERM.
+const CONTAINER_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest time for a phase of a stop.
+const STOP_TIME_MAX: Duration = Duration::from_hours(24);
 
 /// Flags of `start`; the same names are the keys of `--config`. A flag wins over the file.
 #[derive(Args, Clone, Debug, Default)]
@@ -112,6 +128,63 @@ pub struct StartOptions {
     /// TLS for PostgreSQL clients, and encryption at rest.
     #[command(flatten)]
     pub security: SecurityOptions,
+    /// The flags for the phases of a stop.
+    #[command(flatten)]
+    pub stop: StopOptions,
+}
+
+/// Flags for the [phases of a stop](crate::stop).
+#[derive(Args, Clone, Debug, Default)]
+pub struct StopOptions {
+    /// How long the node serves on after SIGTERM while a quorum needs it. A second signal ends this wait and the next
+    /// two; 0 asks nobody [default: 2min]
+    #[arg(long, value_name = "DURATION", value_parser = parse_stop_time)]
+    pub stop_quorum_timeout: Option<Duration>,
+    /// How long a stopping node fails /readyz and still takes sessions, if somebody has asked /readyz lately [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_stop_time)]
+    pub stop_unready_time: Option<Duration>,
+    /// How long a stopping node waits for its sessions to move to other nodes, or to leave [default: 30s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_stop_time)]
+    pub stop_session_timeout: Option<Duration>,
+    /// How long a stopping node then waits for open transactions [default: 10s; with --container 5s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_stop_time)]
+    pub stop_transaction_timeout: Option<Duration>,
+    /// How long a stopping node tries to move its leaders to other nodes [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_stop_time)]
+    pub stop_leader_timeout: Option<Duration>,
+}
+
+fn parse_stop_time(text: &str) -> anyhow::Result<Duration> {
+    parse_duration(text, Some("s"), Duration::ZERO..=STOP_TIME_MAX)
+}
+
+/// The longest time of each [phase of a stop](crate::stop).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StopTimes {
+    /// For all waits for PD's yes together.
+    pub quorum_timeout: Duration,
+    /// For the load balancers to notice that `/readyz` fails.
+    pub unready_time: Duration,
+    /// For sessions to move or leave.
+    pub session_timeout: Duration,
+    /// For the transactions of the sessions that have stayed.
+    pub transaction_timeout: Duration,
+    /// For the leaders to move.
+    pub leader_timeout: Duration,
+}
+
+impl StopTimes {
+    fn from_options(options: StopOptions, is_container: bool) -> StopTimes {
+        let for_transactions =
+            if is_container { CONTAINER_TRANSACTION_TIMEOUT } else { STOP_TIMES.transaction_timeout };
+        StopTimes {
+            quorum_timeout: options.stop_quorum_timeout.unwrap_or(STOP_TIMES.quorum_timeout),
+            unready_time: options.stop_unready_time.unwrap_or(STOP_TIMES.unready_time),
+            session_timeout: options.stop_session_timeout.unwrap_or(STOP_TIMES.session_timeout),
+            transaction_timeout: options.stop_transaction_timeout.unwrap_or(for_transactions),
+            leader_timeout: options.stop_leader_timeout.unwrap_or(STOP_TIMES.leader_timeout),
+        }
+    }
 }
 
 /// Flags for replica placement.
@@ -304,6 +377,8 @@ pub struct NodeSettings {
     pub memory: Budget,
     /// The rate at which the scrubber reads the store's files, in bytes a second. Zero disables the scrubber.
     pub scrub_rate: u64,
+    /// The times of the phases in which the node stops.
+    pub stop: StopTimes,
     /// The release, and the cluster versions that the node supports.
     pub build: Build,
 }
@@ -471,6 +546,7 @@ impl StartOptions {
             memory: self.memory.unwrap_or_default(),
             cluster_flags: self.cluster.into(),
             scrub_rate: self.scrub_rate.unwrap_or(SCRUB_RATE),
+            stop: StopTimes::from_options(self.stop, is_container),
             #[cfg(feature = "test-flags")]
             build: self.cluster_versions.unwrap_or_else(Build::current),
             #[cfg(not(feature = "test-flags"))]
@@ -549,6 +625,8 @@ mod tests {
             ("--down-after=1", "--down-after"),
             ("--split-size=0", "--split-size"),
             ("--gc-retention=0", "--gc-retention"),
+            ("--stop-unready-time=soon", "--stop-unready-time"),
+            ("--stop-session-timeout=2days", "between"),
             ("--sql-tls-cert=c", "--sql-tls-key"),
             ("--sql-tls-key=k", "--sql-tls-cert"),
             ("--sql-tls-required", "--sql-tls-cert"),

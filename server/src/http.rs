@@ -1,4 +1,4 @@
-//! The HTTP port: probes (`/healthz`, `/readyz`), numbers for Prometheus (`/metrics`), and the web console ([`console_api`]).
+//! The HTTP port: probes (`/healthz`, `/readyz`, `/may-stop`), numbers for Prometheus (`/metrics`), and the web console ([`console_api`]).
 //!
 //! The probes answer every client. With `--certs-dir`, `/metrics` needs HTTPS and a certificate: an admin's, a node's, or that of a role with `pg_monitor`.
 //! With a secret, it needs that or the token for the metrics. The console has the logins of SQL.
@@ -21,6 +21,7 @@ use hyper_util::{
 };
 use kv::Pd;
 use memory::MemoryCharge;
+use node::Node;
 use platform::{
     clock::Tasks,
     descriptors::Descriptors,
@@ -28,8 +29,10 @@ use platform::{
     socket::Socket,
     tls::{self, certificate::CertificateRole},
 };
+use proto::wire::StopAction;
 use tokio::{
     net::{TcpListener, TcpStream},
+    sync::Semaphore,
     time::timeout,
 };
 
@@ -43,6 +46,9 @@ const HEAD_BYTES: usize = 32 << 10;
 /// An answer of at most this many bytes is sent however full the node is, because the connections are few.
 const UNCOUNTED_ANSWER_BYTES: usize = 128 << 10;
 
+/// The requests for `/may-stop` that may wait for PD at once. They need no login, and each makes PD look at all regions.
+static MAY_STOP_QUESTIONS: Semaphore = Semaphore::const_new(4);
+
 /// Serves the HTTP port until the process exits, so that `/healthz` and `/readyz` still answer while the node drains.
 pub async fn serve(server: Arc<Server>, listener: TcpListener) {
     let router = Router::new()
@@ -50,6 +56,7 @@ pub async fn serve(server: Arc<Server>, listener: TcpListener) {
         .route_layer(middleware::from_fn_with_state(server.clone(), authorize))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(get_readiness))
+        .route("/may-stop", get(get_may_stop))
         .with_state(server.clone())
         .merge(console_api::router(server.console.clone()))
         .layer(middleware::map_response(charge_answer));
@@ -154,6 +161,8 @@ async fn authorize(
 }
 
 async fn get_readiness(State(server): State<Arc<Server>>) -> impl IntoResponse {
+    server.probes.note_request();
+
     // A node with a failed link still serves, so it stays ready and names the link.
     let note = |link: node::links::LinkStatus| {
         Some(format!("the link to {} is down or slow: {} relays\n", link.peer, link.relay?))
@@ -162,9 +171,32 @@ async fn get_readiness(State(server): State<Arc<Server>>) -> impl IntoResponse {
     let body = body + &server.node.try_pd_client().map(|pd| clock_notes(&pd)).unwrap_or_default();
     let read_error = server.storage.damage.read_errors().recent();
     let body = body + &read_error.map(|reason| format!("the disk fails reads: {reason}\n")).unwrap_or_default();
-    let body = body + &task_notes(&server.tasks);
+    let body = body + &task_notes(&server.tasks) + quorum_note(&server.node);
     let body = body + &server.certificates().readiness_notes();
     server.readiness().map(|()| body).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))
+}
+
+/// Answers whether this node may stop, and reserves nothing.
+async fn get_may_stop(State(server): State<Arc<Server>>) -> (StatusCode, String) {
+    let no = |reason: &str| (StatusCode::SERVICE_UNAVAILABLE, format!("no: {reason}\n"));
+    let Some((pd, store)) = server.node.try_pd_client().zip(server.node.store()) else {
+        return no("this node has not found its cluster yet");
+    };
+    let Ok(_turn) = MAY_STOP_QUESTIONS.try_acquire() else { return no("too many ask this node at once") };
+
+    match pd.may_stop(store, StopAction::Ask).await {
+        Ok(answer) if !answer.may_stop => no(&answer.reason),
+        Ok(answer) if answer.reason.is_empty() => (StatusCode::OK, "yes\n".to_owned()),
+        Ok(answer) => (StatusCode::OK, format!("yes: {}\n", answer.reason)),
+        Err(error) => no(&format!("PD does not answer: {error}")),
+    }
+}
+
+/// Returns a line if a region has lost its quorum under this node's lead. The other nodes cannot serve it either.
+fn quorum_note(node: &Node) -> &'static str {
+    let has_lost_quorum =
+        node.store().is_some() && node.store_handle().statuses().iter().any(|replica| replica.view.lost_quorum);
+    if has_lost_quorum { "a region that this node has led has no quorum: see flaredb.regions\n" } else { "" }
 }
 
 /// Returns a line for each failing task. The node stays ready, because the cause may be the same on all nodes. The

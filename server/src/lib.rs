@@ -13,7 +13,7 @@
 //!  │gateway::Gateway├────────────▶ node (raftstore, kv, pd)    ◀──────┘
 //!  └────────────────┘  client    └──────┬──────────────────────┘
 //!                                       │ engines on disk (data_dir), clock, tasks
-//!                                   process: opens, starts and drains all of it
+//!                                   process opens and starts all of it, and stop ends it
 //! ```
 //!
 //! All I/O is here or in the crates beside this one: sockets ([`sql_port`], [`flight`], [`rpc`], [`http`]), clocks and
@@ -38,4 +38,5 @@ pub mod metrics;
 pub mod process;
 pub mod publishers;
 pub mod rpc;
+pub mod stop;
 pub mod storage;

@@ -1,4 +1,4 @@
-//! One node with its sockets, threads and files, from startup to graceful shutdown.
+//! One node with its sockets, threads and files, from its start until it serves. [`crate::stop`] ends it.
 //!
 //! ```text
 //!   data directory ── lock ── engines ─┐
@@ -63,17 +63,12 @@ use crate::{
         session_hosts::SessionHosts,
         streams::RaftStreams,
     },
+    stop::ReadinessProbes,
     storage::{self, Storage},
 };
 
 /// PostgreSQL's default of `superuser_reserved_connections`.
 const RESERVED_CONNECTIONS: usize = 3;
-
-/// How long sessions in a transaction may continue when the node drains.
-const SESSION_GRACE: Duration = Duration::from_secs(5);
-
-/// How long a graceful shutdown waits for Raft leader transfers, which normally take one or two election timeouts.
-const LEADER_GRACE: Duration = Duration::from_secs(5);
 
 /// The pause between attempts to load the catalog while PD is unavailable.
 const GATEWAY_AGAIN_AFTER: Duration = Duration::from_millis(500);
@@ -99,6 +94,7 @@ pub struct Server {
     routes: Arc<Routes>,
     admin: AdminService,
     stopping: watch::Sender<bool>,
+    pub(crate) probes: ReadinessProbes,
     /// The node's certificate.
     pub tls: Option<Arc<Tls>>,
     /// What the gRPC and HTTP ports demand.
@@ -265,6 +261,7 @@ impl Server {
             routes,
             admin,
             stopping,
+            probes: ReadinessProbes::default(),
             settings,
             query_engines: engines,
             storage,
@@ -470,7 +467,8 @@ impl Server {
         self.tasks.spawn_restartable("clean-up of query tasks", move || engine.clean_up(Arc::new(SystemClock)));
     }
 
-    /// Whether the node serves SQL clients, or why not.
+    /// Whether a load balancer should send SQL clients to this node, or why not. A region without a quorum is no
+    /// reason: its statements fail on every node, and all others work.
     pub fn readiness(&self) -> Result<(), &'static str> {
         let gateway = self.sql_listener.gateway().ok_or_else(|| {
             if self.node.is_rebuilding() {
@@ -480,7 +478,7 @@ impl Server {
             }
         })?;
 
-        if self.sql_listener.phase() != Phase::Serving {
+        if self.probes.must_fail() {
             return Err("draining: this node is about to stop");
         }
         if gateway.check_connected().is_err() {
@@ -491,26 +489,7 @@ impl Server {
             return Err("rebuilding: the replicas of this node's former data directory are not all rebuilt yet");
         }
 
-        self.sql_listener.readiness()?;
-        if self.node.store_handle().statuses().iter().any(|replica| replica.view.lost_quorum) {
-            return Err("no quorum: too few replicas answer for a region that this node has led");
-        }
-        Ok(())
-    }
-
-    /// Shuts down gracefully: ends sessions, transfers leaders away, then stops gRPC and the threads.
-    pub async fn drain(&self) {
-        let address = &self.settings.advertise;
-        tracing::info!(address, "draining: sessions end, leaderships move");
-        self.tasks.standing().stop();
-        self.sql_listener.drain(SESSION_GRACE).await;
-        if let Some(gateway) = self.sql_listener.gateway() {
-            gateway.retire_as_issuer().await;
-        }
-        self.node.drain(LEADER_GRACE).await;
-        self.stop();
-        self.tasks.end_bulk().await;
-        tracing::info!(address, "the node has stopped");
+        self.sql_listener.readiness()
     }
 
     /// Closes the gRPC port and stops the store's threads, without waiting for sessions or moving leaderships.

@@ -168,7 +168,7 @@ class Trial:
         elif self.rng.random() < 0.5:
             cluster.kill(victim)
         else:
-            cluster.processes[victim].terminate()
+            cluster.hurry(victim)
             cluster.processes[victim].wait()
         kind, description = damage(directory, earlier, self.rng)
         try:

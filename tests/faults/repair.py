@@ -99,7 +99,7 @@ def measure(folder, binary, options, checks):
         wait_for("the table is split", LIMIT_SECONDS, is_split, every=1)
         wait_for("three equal replicas", LIMIT_SECONDS, lambda: has_equal_replicas(cluster), every=1)
 
-        cluster.processes[VICTIM].terminate()
+        cluster.hurry(VICTIM)
         cluster.processes[VICTIM].wait()
         store_bytes = flip_bit(folder / f"node{VICTIM + 1}" / "state", rng)
         bytes_before = sent_bytes(cluster)

@@ -75,8 +75,8 @@ class MixedCluster(FlareDB):
         return [self.builds[n].binary, *super().command(n, program, *arguments)[1:]]
 
     def replace(self, n, build):
-        """Stops node `n` with SIGTERM, starts it with `build`, and waits until it is ready."""
-        self.processes[n].terminate()
+        """Stops node `n` promptly, starts it with `build`, and waits until it is ready."""
+        self.hurry(n)
         try:
             self.processes[n].wait(READY_SECONDS)
         except subprocess.TimeoutExpired:

@@ -8,6 +8,7 @@ import os
 import pathlib
 import resource
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
@@ -222,8 +223,7 @@ class FlareDB:
                 time.sleep(0.2)
 
     def __exit__(self, *_: object) -> None:
-        for process in self.processes:
-            process.terminate()
+        self.hurry(*range(len(self.processes)))
         for process in self.processes:
             process.wait()
 
@@ -238,6 +238,13 @@ class FlareDB:
 
         with open(self.folder / f"node{n + 1}.log", "a") as log:
             return subprocess.Popen(command, stdout=log, stderr=log, env={**os.environ, **self.environment(n)})
+
+    def hurry(self, *nodes: int) -> None:
+        """Makes these nodes stop promptly, without waiting for a quorum, a balancer or a pool."""
+        for n in nodes:
+            # That takes a second signal, and two equal ones may arrive as one.
+            self.processes[n].terminate()
+            self.processes[n].send_signal(signal.SIGINT)
 
     def kill(self, *nodes: int) -> None:
         """Sends SIGKILL to all these nodes, then waits for them."""

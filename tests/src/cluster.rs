@@ -21,6 +21,11 @@ use crate::{clock::ShiftedClock, ports::Port, power::PowerFailure, source, wait}
 /// The time limit for a cluster to become ready. Three local processes need about a second, a busy machine much longer.
 pub const READY_LIMIT: Duration = Duration::from_secs(60);
 
+/// The flags with which a node stops without waiting for a quorum, a balancer or a pool. A test that gives any flag
+/// `--stop-…` gets none of them.
+const QUICK_STOP: [&str; 4] =
+    ["--stop-quorum-timeout=0", "--stop-unready-time=0", "--stop-session-timeout=0", "--stop-transaction-timeout=5s"];
+
 /// Returns the path of the `flaredb` binary under test: `FLAREDB_BIN` if set, or else the one that cargo builds for
 /// this test's profile.
 pub fn binary() -> &'static Path {
@@ -389,6 +394,9 @@ impl Cluster {
             .stderr(log);
         // The tests' tables are too small to split, and their transactions should still span regions and stores.
         command.args(["--user-regions", "3"]);
+        if !self.extra_args.iter().any(|arg| arg.starts_with("--stop-")) {
+            command.args(QUICK_STOP);
+        }
         if let Some(power) = &node.power_failure {
             power.wire(&mut command);
         }
@@ -439,9 +447,11 @@ impl Cluster {
         child.wait().expect("our own child is reaped");
     }
 
-    /// Sends SIGTERM to a node, waits for it to exit, and returns its exit status.
+    /// Stops a node promptly by two signals, waits for it to exit, and returns its exit status.
     pub fn terminate(&mut self, index: usize) -> std::process::ExitStatus {
+        // Two equal signals may arrive as one.
         self.nodes[index].signal(Signal::TERM);
+        self.nodes[index].signal(Signal::INT);
         let mut child = self.nodes[index].process.take().expect("the node runs");
         child.wait().expect("our own child is reaped")
     }

@@ -39,6 +39,10 @@ storage:
 # "required" never puts two nodes on one machine. "preferred" allows it, and that machine's loss can then cost a quorum.
 antiAffinity: required
 
+# How long a pod may take to stop. It first waits until no quorum needs it, and lets its clients leave. Raise this with
+# the flags --stop-… in extraArgs, whose defaults take at most 190 s.
+terminationGracePeriodSeconds: 210
+
 service:
   type: ClusterIP
   annotations: {}

@@ -1,6 +1,6 @@
-//! `flaredb start`: runs one node until it gets SIGTERM or SIGINT.
+//! `flaredb start`: runs one node until it gets SIGTERM or SIGINT, or has another [`Cause`] to stop.
 
-use std::{panic::resume_unwind, path::PathBuf, thread};
+use std::{future::pending, panic::resume_unwind, path::PathBuf, sync::Arc, thread};
 
 use clap::Args;
 use futures::FutureExt;
@@ -8,6 +8,7 @@ use gateway::login::Trust;
 use server::{
     config::{NodeSettings, StartOptions},
     process::{Server, runtime},
+    stop::{self, Cause},
     storage::{Restart, io_errors, set_aside},
 };
 use tokio::signal::unix::{SignalKind, signal};
@@ -26,6 +27,10 @@ const UNFINALIZED_UPGRADE: &str = "Each node that still runs release 0.2 opens a
 /// Says whom a single node admits without a password.
 const SINGLE_NODE_LOGINS: &str = "The node asks for no password until a role has one. \
     Its own user can log in as the other roles until a superuser has one.";
+
+/// Says why a node ends whose removal was cancelled or delayed after it had closed its SQL port.
+const UNCONFIRMED_REMOVAL: &str = "this node has let its clients leave for the removal of its store, \
+    which PD has not confirmed. If the store is to stay, start the node again";
 
 /// Flags of `flaredb start`.
 #[derive(Args, Debug)]
@@ -73,21 +78,30 @@ async fn run_node(settings: NodeSettings, reloadable: Reloadable) -> anyhow::Res
     }
 
     let server = Server::open(settings).await?;
+    tokio::select! {
+        outcome = serve_and_stop(&server, &mut signals) => outcome,
+        outcome = hangups.on_each(|| reloadable.reload_node(&server)) => outcome,
+    }
+}
+
+/// Starts the node, and stops it when there is a cause. Fails unless somebody has asked for the stop.
+async fn serve_and_stop(server: &Arc<Server>, signals: &mut ShutdownSignals) -> anyhow::Result<()> {
     let serve = async {
         server.start().await?;
-        print_banner(&server);
+        print_banner(server);
         io_errors::forget_failures().await;
-        std::future::pending().await
+        pending().await
     };
-    let reason = tokio::select! {
+    let cause = tokio::select! {
         failure = serve => return failure,
-        () = signals.asked() => None,
-        reason = hangups.on_each(|| reloadable.reload_node(&server)) => reason,
-        reason = server.node.must_end() => Some(reason),
-        restart = set_aside::sound_predecessor(&server) => restart.execute(&server.settings.data_dir),
+        () = signals.asked() => Cause::Signal,
+        () = server.node.asked_to_stop() => Cause::ClusterStop,
+        () = server.node.removal_is_due() => Cause::Removal,
+        _ = server.node.must_end() => Cause::Failure,
+        restart = set_aside::sound_predecessor(server) => restart.execute(&server.settings.data_dir),
         (restart, may_drain) = server.storage.restart_needed() => {
             if may_drain {
-                server.drain().await;
+                stop::run(server, Cause::Failure, pending()).await;
             }
             // A node that was told to stop meanwhile must not come back. Its next start finds the damage again.
             if signals.asked().now_or_never().is_some() {
@@ -97,11 +111,20 @@ async fn run_node(settings: NodeSettings, reloadable: Reloadable) -> anyhow::Res
         }
     };
 
-    // Drain whether a signal or the node itself caused the shutdown, so that SQL clients learn why their sessions end.
-    server.drain().await;
-    match reason {
-        Some(reason) => Err(anyhow::anyhow!(reason)),
-        None => Ok(()),
+    let second_signal = async {
+        if cause != Cause::Signal {
+            signals.asked().await;
+        }
+        signals.asked().await;
+    };
+    stop::run(server, cause, second_signal).await;
+
+    match cause {
+        Cause::Signal | Cause::ClusterStop => Ok(()),
+        Cause::Removal | Cause::Failure => {
+            let reason = server.node.must_end().now_or_never();
+            Err(anyhow::anyhow!(reason.unwrap_or_else(|| UNCONFIRMED_REMOVAL.to_owned())))
+        }
     }
 }
 

@@ -66,9 +66,8 @@ class Cluster(EncryptedFlareDB, DurableFlareDB):
         return super().start(n)
 
     def stop(self, *nodes):
-        """Sends SIGTERM to these nodes, which must end with 0."""
-        for n in nodes:
-            self.processes[n].terminate()
+        """Stops these nodes promptly. They must end with 0."""
+        self.hurry(*nodes)
         for n in nodes:
             status = exit_status(f"node {n + 1}", self.processes[n])
             require(status == 0, f"node {n + 1} ended with {status} after SIGTERM")

@@ -15,6 +15,7 @@ mod placement_rules;
 mod quotas;
 mod regions;
 mod session_relay;
+mod stop;
 mod ttl;
 mod upgrade;
 mod wiped_nodes;
