@@ -104,7 +104,7 @@ async fn serve_and_stop(server: &Arc<Server>, signals: &mut ShutdownSignals) -> 
                 stop::run(server, Cause::Failure, pending()).await;
             }
             // A node that was told to stop meanwhile must not come back. Its next start finds the damage again.
-            if signals.asked().now_or_never().is_some() {
+            if signals.asked().now_or_never().or(server.node.asked_to_stop().now_or_never()).is_some() {
                 return Ok(());
             }
             restart.execute(&server.settings.data_dir)

@@ -44,6 +44,8 @@ const BALANCER_SILENCE_MAX: Duration = Duration::from_secs(330);
 const CLOSING_TIME: Duration = Duration::from_secs(5);
 /// The pause between two looks at the other nodes' transactions, when the whole cluster stops.
 const CLUSTER_POLL: Duration = Duration::from_millis(50);
+/// How long such a look may take. If it takes longer, the other nodes have exited, and PD with them.
+const CLUSTER_ANSWER_TIME: Duration = Duration::from_secs(1);
 /// How long the store still answers once its leaders have moved. Its last replies leave in that time, and busy gateways
 /// learn of the new leaders from it.
 const FORWARDING_TIME: Duration = Duration::from_millis(300);
@@ -208,7 +210,7 @@ fn is_cluster_stopping(node: &Node) -> bool {
 async fn wait_for_other_nodes(node: &Node) {
     let is_at_work =
         |session: &SessionStatus| session.state() != SessionState::Idle && !session.client_address.is_empty();
-    while let Ok(gateways) = node.client().gateways().await
+    while let Ok(Ok(gateways)) = timeout(CLUSTER_ANSWER_TIME, node.client().gateways()).await
         && gateways.iter().flat_map(|(_, gateway)| &gateway.sessions).any(is_at_work)
     {
         SystemClock.sleep(CLUSTER_POLL).await;
