@@ -15,7 +15,7 @@
 //! timestamp bound + [`LEASE_MS`].
 //!
 //! All times here are PD timestamps; gateway clocks play no part. A lease ends early if the gateway's process is known
-//! to have exited.
+//! to have exited, or if the gateway releases it.
 
 use std::collections::BTreeMap;
 
@@ -126,7 +126,7 @@ impl CatalogLeases {
         Some(LeaseGrant { published: self.published, expires_at, news })
     }
 
-    /// Ends the catalog leases of these gateways early. The caller must know that the gateways have exited, and that
+    /// Ends the catalog leases of these gateways early. The caller must know that the gateways have stopped, and that
     /// none of their delayed requests can still commit ([`crate::gateways`]).
     pub fn end(&mut self, gateways: &[u64]) {
         self.leases.retain(|gateway, _| !gateways.contains(gateway));

@@ -14,6 +14,8 @@
 //!
 //! Every lease request repeats this proof, because each new PD needs it. Once the gateways of all stores have a lease
 //! from this PD and have sent the proof, no unknown gateway can still hold a lease from an earlier PD.
+//!
+//! Nor need PD wait for a gateway that has released its lease, as one does whose node stops in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +40,7 @@ pub struct Process {
 struct LastHeartbeat {
     at_ms: u64,
     process: Process,
-    /// Whether the gateway's process has ended and none of its requests can still be written.
+    /// Whether the gateway has released its lease, or its process has ended and none of its requests can still be written.
     process_ended: bool,
 }
 
@@ -72,6 +74,12 @@ impl Gateways {
             self.last_heartbeats.insert(gateway, LastHeartbeat { at_ms: now_ms, process, process_ended: over });
         }
         !over
+    }
+
+    /// Records that a gateway has given up its lease for good.
+    pub fn release(&mut self, gateway: u64, process: Process, now_ms: u64) {
+        self.hear(gateway, process, now_ms);
+        self.last_heartbeats.entry(gateway).and_modify(|heartbeat| heartbeat.process_ended = true);
     }
 
     /// Handles a node's restart, where `by` is its new process. Marks the SQL gateways of the node's earlier processes

@@ -182,6 +182,11 @@ pub trait Pd: Send + Sync + 'static {
         acknowledged: u64,
         wait: Duration,
     ) -> Result<CatalogLeaseResponse, PdError>;
+    /// Ends the catalog lease of `gateway` for good. None of its commits may be in flight, and it must begin no other.
+    /// By default the lease just expires.
+    async fn release_catalog_lease(&self, _gateway: u64) -> Result<(), PdError> {
+        Ok(())
+    }
     /// Returns the GC safe point for this node's store.
     async fn safe_point(&self) -> Result<SafePointGrant, PdError>;
     /// Tells how far garbage collection has come, and begins the purge that the request may ask for.

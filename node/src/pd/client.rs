@@ -167,6 +167,18 @@ impl PdClient {
         self.inner.drivers.clock.now() + DEADLINE
     }
 
+    /// Returns a request about the catalog lease of this process's `gateway`, which acknowledges no version.
+    fn catalog_lease_request(&self, gateway: u64) -> CatalogLeaseRequest {
+        CatalogLeaseRequest {
+            gateway_id: gateway,
+            store_id: self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0),
+            boot_id: self.inner.boot_id.load(Ordering::Relaxed),
+            outlived: self.inner.restart_fenced.load(Ordering::Relaxed),
+            max_version: self.inner.drivers.version.build().max_version,
+            ..CatalogLeaseRequest::default()
+        }
+    }
+
     /// Sends one heartbeat to the store that seems to be PD. Fails with the reason if that store is not PD or does not
     /// answer.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Result<HeartbeatResponse, String> {
@@ -336,16 +348,14 @@ impl kv::Pd for PdClient {
         wait: Duration,
     ) -> Result<wire::CatalogLeaseResponse, PdError> {
         let wait_ms = (wait.as_millis() as u64).min(MAX_WAIT_MS);
-        let request = CatalogLeaseRequest {
-            gateway_id: gateway,
-            acknowledged_version: acknowledged,
-            wait_ms,
-            store_id: self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0),
-            boot_id: self.inner.boot_id.load(Ordering::Relaxed),
-            outlived: self.inner.restart_fenced.load(Ordering::Relaxed),
-            max_version: self.inner.drivers.version.build().max_version,
-        };
+        let request =
+            CatalogLeaseRequest { acknowledged_version: acknowledged, wait_ms, ..self.catalog_lease_request(gateway) };
         ask!(self, CatalogLease(request), self.deadline() + Duration::from_millis(wait_ms))
+    }
+
+    async fn release_catalog_lease(&self, gateway: u64) -> Result<(), PdError> {
+        let request = CatalogLeaseRequest { is_release: true, ..self.catalog_lease_request(gateway) };
+        ask!(self, CatalogLease(request)).map(drop)
     }
 
     async fn safe_point(&self) -> Result<SafePointGrant, PdError> {

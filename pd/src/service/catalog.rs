@@ -17,24 +17,18 @@ use proto::{
 };
 
 use super::{Answer, CallOutcome, RequestError, Service, State};
-use crate::{
-    ClockReading,
-    catalog_lease::{LeaseGrant, MAX_GATEWAYS},
-    gateways::Process,
-    keys,
-};
+use crate::{ClockReading, catalog_lease::MAX_GATEWAYS, gateways::Process, keys};
 
 impl State {
     /// Ends the catalog leases that a node held before it restarted. `process` is the node's new process. Returns
-    /// whether any lease ended.
-    fn end_leases_after_restart(&mut self, process: Process, granted: Option<LeaseGrant>) -> bool {
+    /// whether any lease ended. `has_left_older_pd` says that the process has a lease from this PD, or wants none.
+    fn end_leases_after_restart(&mut self, process: Process, has_left_older_pd: bool) -> bool {
         let outlived_gateways = self.gateways.outlived(process);
         self.catalog.end(&outlived_gateways);
 
         // A gateway that has no lease from this PD yet may still be using one from the previous PD. So leases from
         // before the fail-over can be ruled out only once every store's gateway has a new one.
-        let has_lease = granted.is_some_and(|grant| grant.expires_at > Timestamp::ZERO);
-        let all_stores_fenced = has_lease && self.gateways.mark_fenced(process.store, self.cluster.store_ids());
+        let all_stores_fenced = has_left_older_pd && self.gateways.mark_fenced(process.store, self.cluster.store_ids());
         if all_stores_fenced {
             self.catalog.end_inherited();
         }
@@ -55,6 +49,9 @@ impl Service {
         if request.gateway_id == 0 {
             return Err(RequestError::Refused("gateway id 0 stands for the leases of an older PD".into()));
         }
+        if request.is_release {
+            return Ok(self.release_catalog_lease(now, request));
+        }
 
         let now_ts = self.allocate(now, 1).await?;
         let (granted, change, ended) = {
@@ -67,7 +64,8 @@ impl Service {
             let granted = state.catalog.renew(request.gateway_id, request.acknowledged_version, now_ts);
             let is_next = state.catalog.published().checked_sub(1) == Some(request.acknowledged_version);
             let change = state.catalog_change.clone().filter(|_| is_next);
-            (granted, change, request.outlived && state.end_leases_after_restart(process, granted))
+            let has_lease = granted.is_some_and(|grant| grant.expires_at > Timestamp::ZERO);
+            (granted, change, request.outlived && state.end_leases_after_restart(process, has_lease))
         };
         let grant = granted.ok_or_else(|| {
             RequestError::Refused(format!(
@@ -88,6 +86,22 @@ impl Service {
             return Ok(CallOutcome::Done(response));
         }
         Ok(CallOutcome::Wait { otherwise: response, recheck_ms: None })
+    }
+
+    /// Ends the lease of a gateway whose node stops, so that no schema change waits for it.
+    fn release_catalog_lease(&self, now: ClockReading, request: &CatalogLeaseRequest) -> CallOutcome {
+        let process = Process { store: StoreId(request.store_id), boot_id: request.boot_id };
+        let mut state = self.state.lock();
+        state.gateways.release(request.gateway_id, process, now.monotonic_ms);
+        state.catalog.end(&[request.gateway_id]);
+        if request.outlived {
+            state.end_leases_after_restart(process, true);
+        }
+
+        drop(state);
+        self.notify_change();
+        let body = pd_response::Body::CatalogLease(CatalogLeaseResponse::default());
+        CallOutcome::Done(PdResponse { body: Some(body), ..PdResponse::default() })
     }
 
     pub(super) fn gateway_alive(&self, now: ClockReading, gateway: u64) -> GatewayAliveResponse {

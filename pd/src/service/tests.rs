@@ -288,6 +288,26 @@ async fn lease_of(pd: &Service, at: ClockReading, store: u64, version: u64) -> w
 }
 
 #[tokio::test]
+async fn a_ddl_does_not_wait_for_a_gateway_that_has_released_its_lease() {
+    let region = Arc::new(Region1::default());
+    let pd = lead(&region, 5, now(0)).await;
+    report_all(&pd, now(0)).await;
+    lease_of(&pd, now(0), 1, 1).await;
+
+    let publish = Body::CatalogPublish(CatalogPublishRequest { version: 2, ..Default::default() });
+    let publish = PdRequest { header: None, body: Some(publish) };
+    assert!(matches!(pd.call(now(1), &publish).await, CallOutcome::Wait { .. }));
+
+    let request = CatalogLeaseRequest { gateway_id: 1, store_id: 1, max_version: LATEST, ..Default::default() };
+    let release = CatalogLeaseRequest { is_release: true, ..request };
+    assert_eq!(ask(&pd, now(2), Body::CatalogLease(release)).await.refusal, "");
+    assert!(matches!(pd.call(now(3), &publish).await, CallOutcome::Done(_)));
+
+    let late_renewal = CatalogLeaseRequest { acknowledged_version: 2, ..request };
+    assert_ne!(ask(&pd, now(4), Body::CatalogLease(late_renewal)).await.refusal, "");
+}
+
+#[tokio::test]
 async fn a_catalog_version_is_durable_only_when_a_gateway_has_missed_it() {
     for (following, durable) in [(3, 0), (2, 2)] {
         let region = Arc::new(Region1::default());

@@ -68,7 +68,10 @@ use catalog::{
     role::MONITOR,
     store::{self, ids::OidAllocator, storage_ids::StorageIdAllocator},
 };
-use futures::{FutureExt, future::BoxFuture};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Either, select},
+};
 use kv::resource_group::{SessionAccount, Share};
 use proto::wire::TableUse;
 use table::{
@@ -94,6 +97,8 @@ pub use thread::running;
 
 /// The age of the catalog lease from which a node counts as cut off. It is long enough for PD's election.
 const CUT_OFF_AFTER: Duration = Duration::from_millis(4500);
+/// How long a gateway that stops tries to release its catalog lease.
+const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Implements `Send` or `Sync` for a struct, given all of its fields. Without explicit impls, rustc walks the fields'
 /// types again for each `async_trait` method that can reach the struct, which takes seconds each time.
@@ -207,6 +212,19 @@ impl Gateway {
             self.spawn_maintenance_tasks(&catalog);
             self.spawn_catalog_tasks(&catalog);
             Ok(())
+        })
+    }
+
+    /// Gives up the catalog lease just before the node stops, so that the schema changes of other nodes do not wait for
+    /// it. No statement runs here afterwards. If that does not succeed soon, the lease just expires.
+    pub fn release_catalog_lease(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(catalog) = self.catalog.get() else { return };
+            match select(catalog.release(), self.config.clock.sleep(RELEASE_PATIENCE)).await {
+                Either::Left((Ok(()), _)) => {}
+                Either::Left((Err(error), _)) => tracing::debug!(%error, "the catalog lease was not released"),
+                Either::Right(_) => tracing::debug!("the catalog lease was not released in time"),
+            }
         })
     }
 

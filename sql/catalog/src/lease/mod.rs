@@ -14,6 +14,8 @@
 //! renewal, other sessions may have locked tables in the meantime. The node then aborts its open transactions and
 //! reloads the table locks before it uses the next lease.
 //!
+//! A node that stops *releases* the lease. That is an expiry for good, of which PD hears once no commit is in flight.
+//!
 //! One task renews the lease, and another follows the published versions. A version is acknowledged once the
 //! transactions that it breaks cannot commit, and no statement can start with an older snapshot. That needs only its
 //! journal entry. A third task applies the changes to the databases, unless a statement does so first (`databases`).
@@ -57,6 +59,8 @@ const APPLY_PAUSE: Duration = Duration::from_millis(50);
 const DRIFT_DIVISOR: u32 = 20;
 /// How long a statement waits for the renewal of an expired catalog lease before it fails.
 const LEASE_WAIT: Duration = Duration::from_secs(10);
+/// The end of a released lease: the lowest bound that a commit can have.
+const RELEASED_END: Timestamp = Timestamp(1);
 
 #[derive(Clone, Copy)]
 struct Lease {
@@ -413,7 +417,7 @@ impl LeasedCatalog {
         }
 
         *lapsed = ExpiredLeases { count: lapsed.count + 1, last_end: lease.end };
-        if lease.end != Timestamp::ZERO {
+        if lease.end > RELEASED_END {
             tracing::warn!(gateway = self.gateway_id, "the catalog lease ran out: open transactions are ended");
         }
         if !(self.injected_bug.has(Planted::SkipCatalogAbort) || self.injected_bug.has(Planted::CommitPastLease)) {
@@ -449,10 +453,25 @@ impl LeasedCatalog {
         let _ = watching.wait_for(|seen_version| *seen_version >= version).await;
     }
 
-    /// Runs forever: renews the lease. [`Self::follow`] must run too.
+    /// Gives the lease up for good, so that no schema change waits for this node. No statement runs here afterwards.
+    pub fn release(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let lease = Lease { end: RELEASED_END, local_end: self.clock.now(), ..**self.lease.load() };
+            self.lease.store(Arc::new(lease));
+            self.record_expired_lease(lease);
+
+            // A commit that has read its bound before could still take a timestamp above the next schema change.
+            for fence in self.all_fences() {
+                fence.committed().await;
+            }
+            Ok(self.pd.release_catalog_lease(self.gateway_id).await?)
+        })
+    }
+
+    /// Runs forever: renews the lease until it is released. [`Self::follow`] must run too.
     pub async fn keep(&self) {
         let mut time = None;
-        loop {
+        while self.lease.load().end != RELEASED_END {
             match self.renew_and_announce(time.take()).await {
                 Ok(recent) => time = recent,
                 Err(error) => {
@@ -461,6 +480,7 @@ impl LeasedCatalog {
                 }
             }
         }
+        std::future::pending().await
     }
 
     /// Renews the catalog lease, and passes a newly published version on to [`Self::follow`]. Then returns a recent PD
@@ -546,12 +566,10 @@ impl LeasedCatalog {
             }
         }
 
-        self.lease.store(Arc::new(Lease {
-            end,
-            local_start: time.requested_at,
-            local_end: time.local_end(end),
-            renewed_at: self.clock.now(),
-        }));
+        let local_end = time.local_end(end);
+        let new = Lease { end, local_start: time.requested_at, local_end, renewed_at: self.clock.now() };
+        // The lease may have been released during the request.
+        self.lease.rcu(|current| if current.end == RELEASED_END { **current } else { new });
         // A step of the wall clock during the request has put the new lease in doubt too.
         self.resolve_doubt().await;
         Ok(response)

@@ -20,7 +20,7 @@ use catalog::{
     SessionRef,
     error::{SqlError, SqlResult},
 };
-use kv::{OnLocked, RowLock, RowLockMode};
+use kv::{OnLocked, RowLock, RowLockMode, Txn};
 
 use super::{
     FIRST_PAUSE, LOCK_BYTES, MAX_PAUSE, Name, SessionAdvisoryLocks, commit_holders, decode_holders,
@@ -150,36 +150,17 @@ impl SessionAdvisoryLocks {
         let deadline = clock.now() + UPDATE_PATIENCE;
         let mut backoff = kv::Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         while clock.now() < deadline {
-            if self.try_update_records(keys, &change).await? {
+            let txn = self.config.client.begin().await?;
+            let outcome = try_update_records(&txn, keys, &change).await;
+            if matches!(outcome, Ok(true)) {
                 return Ok(());
             }
+
+            txn.rollback();
+            outcome?;
             clock.sleep(backoff.next_pause()).await;
         }
         Err(SqlError::unavailable("the move of the session could not be recorded"))
-    }
-
-    /// Returns `false` on a conflict or an unknown outcome.
-    async fn try_update_records(
-        &self,
-        keys: &[Bytes],
-        change: &impl Fn(usize, &mut Vec<Holder>) -> SqlResult<()>,
-    ) -> SqlResult<bool> {
-        // The many sessions that share a lock move at the same time. Without row locks they would keep conflicting.
-        let on_locked = OnLocked::WaitFor(UPDATE_PATIENCE);
-        let row_lock = RowLock { mode: RowLockMode::Update, on_locked, absent: true, label: LABEL };
-        let txn = self.config.client.begin().await?;
-        let rows = match txn.lock_rows(keys, &row_lock).await {
-            Err(error) if error.is_retryable() => return Ok(false),
-            rows => rows?,
-        };
-
-        let mut records = Vec::new();
-        for (at, row) in rows.into_iter().enumerate() {
-            let mut holders = decode_holders(row.value)?;
-            change(at, &mut holders)?;
-            records.push((keys[at].clone(), holders));
-        }
-        commit_holders(txn, &records).await
     }
 
     /// Takes the row locks of those wait queues that no waiter has taken.
@@ -198,6 +179,29 @@ impl SessionAdvisoryLocks {
         }
         Ok(())
     }
+}
+
+/// Changes the records of `keys`, and commits `txn`. Returns `false` on a conflict or an unknown outcome.
+async fn try_update_records(
+    txn: &Txn,
+    keys: &[Bytes],
+    change: &impl Fn(usize, &mut Vec<Holder>) -> SqlResult<()>,
+) -> SqlResult<bool> {
+    // The many sessions that share a lock move at the same time. Without row locks they would keep conflicting.
+    let on_locked = OnLocked::WaitFor(UPDATE_PATIENCE);
+    let row_lock = RowLock { mode: RowLockMode::Update, on_locked, absent: true, label: LABEL };
+    let rows = match txn.lock_rows(keys, &row_lock).await {
+        Err(error) if error.is_retryable() => return Ok(false),
+        rows => rows?,
+    };
+
+    let mut records = Vec::new();
+    for (at, row) in rows.into_iter().enumerate() {
+        let mut holders = decode_holders(row.value)?;
+        change(at, &mut holders)?;
+        records.push((keys[at].clone(), holders));
+    }
+    commit_holders(txn.clone(), &records).await
 }
 
 /// Fails with 57P01 unless `session` is among the `holders` in at least the mode of `lock`.
