@@ -36,6 +36,7 @@ pub mod http;
 pub mod memory;
 pub mod metrics;
 pub mod process;
+pub mod proxy;
 pub mod publishers;
 pub mod rpc;
 pub mod stop;

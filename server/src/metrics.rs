@@ -30,6 +30,28 @@ pub fn exposition(server: &Server) -> String {
     render(ScrapeRegistry::default(), server)
 }
 
+/// Renders the metrics of `flaredb proxy`.
+pub(crate) fn proxy_exposition(proxy: &sql_port::proxy::Proxy) -> String {
+    let scrape = ScrapeRegistry::default();
+    let counters = &proxy.counters;
+    scrape.gauge("proxy_sessions", "Clients of the proxy.", proxy.hosts.open_sessions() as u64);
+    scrape.counter("proxy_connections_total", "Connections that were accepted.", load(&counters.connections));
+    let help = "Connections that the proxy itself has refused.";
+    scrape.counter("proxy_connections_refused_total", help, load(&counters.refused_connections));
+    scrape.counter("proxy_session_moves_total", "Moves of sessions between nodes.", load(&counters.moves));
+    let help = "Sessions that ended because their node died or fell silent.";
+    scrape.counter("proxy_sessions_lost_total", help, load(&counters.lost_sessions));
+
+    let hosts = proxy.hosts.members();
+    let labelled = || hosts.iter().map(|host| (vec![host.address.as_str()], host));
+    let ready = Vec::from_iter(labelled().map(|(node, host)| (node, u64::from(host.obstacle().is_none()))));
+    scrape.gauges("proxy_node_ready", "1 while a node answers and takes sessions.", &["node"], &ready);
+    let sessions = Vec::from_iter(labelled().map(|(node, host)| (node, host.sessions() as u64)));
+    scrape.gauges("proxy_node_sessions", "Clients whose sessions run on a node.", &["node"], &sessions);
+
+    TextEncoder::new().encode_to_string(&scrape.0.gather()).unwrap_or_default()
+}
+
 fn render(scrape: ScrapeRegistry, server: &Server) -> String {
     add_process_metrics(&scrape, server);
     add_certificate_metrics(&scrape, &server.certificates().expiries());
@@ -135,6 +157,8 @@ fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {
     scrape.counter("sql_relays_total", "Sessions that were relayed to other nodes.", load(&relay.relayed_total));
     let help = "Sessions that stayed because no node accepted them in time.";
     scrape.counter("sql_relay_fallbacks_total", help, load(&relay.fallbacks_total));
+    let moves = [("moved", &relay.moves_total), ("failed", &relay.failed_moves_total)];
+    scrape.outcomes("sql_session_moves_total", "Attempts to move a session to another node.", &moves);
 
     let help = "Statements that the server ran again after a conflict.";
     scrape.counter("sql_retries_total", help, gateway.map_or(0, |gateway| gateway.retries()));

@@ -223,8 +223,8 @@ impl Server {
 
         let node = Node::open(node_config(&settings, data_dir.location()?), drivers)?;
         routes.expect_peers(KnownAddresses(Arc::downgrade(&node)));
-        let session_hosts = SessionHosts { node: node.clone(), channels: channels.clone() };
-        sql_listener.relay.peers.get_or_init(|| Arc::new(session_hosts));
+        let session_hosts = SessionHosts { node: node.clone(), own_address: settings.advertise.clone() };
+        sql_listener.relay.join(Box::new(session_hosts), channels.clone(), tasks.clone());
         settings.memory.enforce(&node);
         tasks.spawn_restartable("memory watch", crate::memory::watch);
 

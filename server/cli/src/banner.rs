@@ -14,11 +14,14 @@ pub(crate) struct Ports {
 /// Prints the ready line with the addresses, and then the `paragraphs` for people.
 ///
 /// Programs read the ready line, so its form must stay as `docs/develop/testing.md` describes it.
-pub(crate) fn print(ports: Ports, paragraphs: &[String]) {
+pub(crate) fn print(ports: Ports, proxy: Option<SocketAddr>, paragraphs: &[String]) {
     let Ports { sql, grpc, http, flight } = ports;
     let mut text = format!("ready sql={sql} grpc={grpc} http={http}");
     if let Some(flight) = flight {
         text += &format!(" flight={flight}");
+    }
+    if let Some(proxy) = proxy {
+        text += &format!(" proxy={proxy}");
     }
     text += &format!("\n\n{}\n", paragraphs.join("\n\n"));
 

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   start             runs a `server::process::Server` until a signal comes
+//!   proxy             runs a `server::proxy::ProxyServer` until a signal comes
 //!   demo              starts this binary as child processes, and proxies their console
 //!   backup, restore   call the crate `backup`, and so does promote
 //!   the others        call the crate `tools`
@@ -18,6 +19,7 @@ mod generate;
 mod hangup;
 mod logging;
 mod paths;
+mod proxy;
 mod start;
 
 use clap::{Parser, Subcommand};
@@ -44,6 +46,8 @@ enum Command {
     Demo(DemoOptions),
     /// Runs one node of a cluster; without flags, a single node for this machine.
     Start(Box<StartCommand>),
+    /// Gives clients one address for all nodes. Their sessions outlast the restart of a node.
+    Proxy(Box<proxy::ProxyCommand>),
     /// Inspects and administers a cluster.
     Ctl(CtlOptions),
     /// Creates certificates for nodes, administrators and clients.
@@ -76,6 +80,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
     match cli.command {
         Command::Demo(options) => demo::run(options),
         Command::Start(command) => start::run(*command).inspect(|()| platform::telemetry::flush()),
+        Command::Proxy(command) => proxy::run(*command),
         Command::Debug(options) => remote::print(tools::debug::run(options)),
         Command::Generate(verb) => generate::run(verb),
         Command::Ctl(options) => remote::print(ctl::answer(&options)),
@@ -110,6 +115,7 @@ mod tests {
             "flaredb start --data-dir d --join h:1 --certs-dir c --log info --log-format json",
             "flaredb ctl --endpoint h:1 cluster status --output json",
             "flaredb ctl --endpoint h:1 --output table cluster wait-ready",
+            "flaredb proxy --listen h:1 --join h:2,i:2 --http-listen h:3 --certs-dir c --proxy-protocol-from 10.0.0.0/8",
             "flaredb ctl --endpoint h:1 region list",
             "flaredb ctl --endpoint h:1 region show 2",
             "flaredb ctl --endpoint h:1 region split 2 --key x",

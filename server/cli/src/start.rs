@@ -156,7 +156,7 @@ fn print_banner(server: &Server) {
         http: settings.http_listen,
         flight: settings.flight_listen,
     };
-    banner::print(ports, &paragraphs);
+    banner::print(ports, None, &paragraphs);
 }
 
 /// Says who can log in while no superuser has a password.

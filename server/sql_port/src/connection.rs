@@ -21,7 +21,7 @@ use catalog::{
     error::{SqlError, SqlState},
     types::Format,
 };
-use futures::FutureExt;
+use futures::{FutureExt, future::OptionFuture};
 use pgwire::messages::{
     PgWireFrontendMessage,
     copy::CopyDone,
@@ -46,7 +46,10 @@ use super::{
     startup::fatal,
     wire::{Forfeit, MessageStream, WireError},
 };
-use crate::trace;
+use crate::{
+    relay::departure::{Mobility, Occasion},
+    trace,
+};
 
 /// The message loop of one SQL connection: the client's socket, its session, and the protocol state.
 pub struct Connection<'a, S> {
@@ -59,6 +62,8 @@ pub struct Connection<'a, S> {
     /// Whether the last message sent was ReadyForQuery.
     at_rest: bool,
     counters: &'a Counters,
+    /// `None` if the client is connected to this node itself, so that the session cannot move.
+    mobility: Option<Mobility<'a>>,
 }
 
 /// The ways in which handling a message can fail.
@@ -71,6 +76,8 @@ enum MessageError {
     Terminate,
     /// The client closed the connection without Terminate.
     Disconnection,
+    /// The session goes on at another node.
+    Moved,
 }
 
 impl From<SqlError> for MessageError {
@@ -110,13 +117,33 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         counters: &'a Counters,
     ) -> Self {
         wire.charge_to(session.backend().resources.memory_charge());
-        Connection { stream: wire, session, keepalive, phase, ignore_till_sync: false, at_rest: false, counters }
+        Connection {
+            stream: wire,
+            session,
+            keepalive,
+            phase,
+            ignore_till_sync: false,
+            at_rest: false,
+            counters,
+            mobility: None,
+        }
+    }
+
+    /// Lets the session move to other nodes. If it `has_moved` here, its client has had ReadyForQuery already.
+    pub fn with_mobility(mut self, mobility: Mobility<'a>, has_moved: bool) -> Self {
+        self.mobility = Some(mobility);
+        self.at_rest = has_moved;
+        self
     }
 
     /// Handles messages until the client leaves, the connection breaks or the node shuts down. If an error ends the
     /// connection, it is written to the output buffer, and the caller must flush it.
     pub async fn run(mut self) {
-        self.write_ready_for_query();
+        if self.at_rest {
+            self.session.rest();
+        } else {
+            self.write_ready_for_query();
+        }
         let end = loop {
             if let Err(end) = self.handle_message().await {
                 break end;
@@ -124,6 +151,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         };
 
         let report = match &end {
+            MessageError::Moved => {
+                // The client waits for the signal. If the entry does not get it, the session ends on both nodes.
+                let _ = self.stream.flush().now_or_never();
+                return self.session.finish_migration().await;
+            }
             MessageError::Terminate | MessageError::Disconnection => None,
             MessageError::Statement(error) => Some(error.clone()),
             MessageError::Wire(error) => fatal(error),
@@ -214,13 +246,20 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn next_message(&mut self) -> Result<Frame, MessageError> {
         let at_rest = std::mem::take(&mut self.at_rest);
         let mut finished_statement = self.session.take_finished_statement();
+        let may_move = at_rest && self.mobility.is_some() && self.session.status() == TransactionStatus::Idle;
+        if may_move && let Some(occasion) = self.mobility.as_mut().and_then(|mobility| mobility.occasion(&self.session))
+        {
+            Box::pin(self.try_move(occasion)).await?;
+        }
         if let Some(frame) = self.stream.buffered()? {
             return Ok(frame);
         }
 
         let outside_transaction = self.session.status() == TransactionStatus::Idle;
         let cancel = self.session.cancel_token();
-        let is_over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
+        // A session that may move is drained only after it has tried.
+        let may_drain = outside_transaction && !may_move;
+        let is_over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && may_drain);
         // Check for a shutdown before waiting. If the session has its own thread, the socket read blocks that thread,
         // so the `select!` below might never notice the shutdown.
         if gateway::thread::is_dedicated() && is_over(&self.phase.borrow()) {
@@ -238,18 +277,34 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 }
                 self.stream.message().await
             };
-            tokio::select! {
+            let occasion = tokio::select! {
                 biased;
                 message = message => return message?.ok_or(MessageError::Disconnection),
                 _ = self.phase.wait_for(is_over) => return Err(MessageError::Statement(SqlError::terminated())),
                 error = cancel.terminated() => return Err(MessageError::Statement(error)),
-                () = backend.told(), if outside_transaction && !self.ignore_till_sync => {}
+                () = backend.told(), if outside_transaction && !self.ignore_till_sync => None,
                 error = &mut idle => return Err(MessageError::Statement(error)),
-            }
+                Some(occasion) = OptionFuture::from(self.mobility.as_mut().map(Mobility::next_occasion)), if may_move => {
+                    Some(occasion)
+                }
+            };
 
+            if let Some(occasion) = occasion {
+                Box::pin(self.try_move(occasion)).await?;
+            }
             self.write_notifications();
             self.stream.flush().await?;
         }
+    }
+
+    /// Tries to move the session to another node. Fails with [`MessageError::Moved`] if it has moved.
+    async fn try_move(&mut self, occasion: Occasion<'a>) -> Result<(), MessageError> {
+        let Some(mobility) = &mut self.mobility else { return Ok(()) };
+        if mobility.try_move(occasion, &mut self.session, self.stream).await? {
+            return Err(MessageError::Moved);
+        }
+        // The entry forwards nothing until it has heard that the session stays.
+        Ok(self.stream.flush().await?)
     }
 
     /// Writes the pending LISTEN notifications. Call it only outside a transaction.

@@ -12,7 +12,8 @@
 //! The crate `pgwire` encodes and decodes messages. Its decoders accept much input that PostgreSQL refuses, so
 //! [`guard`] validates each message first.
 //!
-//! After its login, a session may move to the node that leads its data ([`relay`]).
+//! A session may run on another node than the one that its client has reached, and then moves between nodes
+//! ([`relay`]). A [`proxy`] has only such sessions.
 //!
 //! A replication connection also takes replication commands, and reads and writes at once while it streams changes.
 //!
@@ -33,6 +34,7 @@ pub mod login;
 pub mod long_message;
 mod oauth_bearer;
 mod password;
+pub mod proxy;
 mod recode;
 pub mod relay;
 pub mod socket;

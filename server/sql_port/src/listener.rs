@@ -3,6 +3,7 @@
 use std::{
     any::Any,
     io,
+    net::SocketAddr,
     os::fd::OwnedFd,
     panic::AssertUnwindSafe,
     sync::{
@@ -19,15 +20,17 @@ use gateway::{
     thread::{Admission, SessionThread, ThreadControl},
 };
 use parking_lot::Mutex;
+use pgwire::messages::startup::Startup;
 use platform::{
     clock::{SystemClock, Tasks, panic_message, thread_cpu_time},
     descriptors::Descriptors,
     preauth_limit::{PreauthListener, PreauthPermit},
-    tls::{self, POSTGRESQL, Tls},
+    proxy_protocol::Balancers,
+    tls::{self, Tls},
 };
 use prometheus::{Histogram, HistogramOpts};
 use raftstore::driver::{become_worker, cease_to_be_worker};
-use session::SqlNode;
+use session::{Session, SqlNode};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -41,9 +44,9 @@ use super::{
     keepalive::Keepalive,
     login::{self, ClientInfo},
     long_message::MessageBudget,
-    relay::{Login, SessionRelay},
+    relay::{SessionRelay, messages::Login},
     socket::Socket,
-    startup::{self, StartupFailure},
+    startup::{self, Encryption, Opening, StartupFailure},
     wire::MessageStream,
 };
 
@@ -73,7 +76,7 @@ static ADMISSION: LazyLock<Admission> = LazyLock::new(|| {
 /// The SQL port's configuration.
 #[derive(Clone, Debug)]
 pub struct ListenerConfig {
-    /// The maximum number of sessions. Further ones get SQLSTATE 53300.
+    /// The maximum number of sessions. Further ones get SQLSTATE 53300, or 57P03 if the cluster has other nodes.
     pub max_connections: usize,
     /// How many of `max_connections` are reserved for superusers.
     pub reserved_connections: usize,
@@ -86,7 +89,7 @@ pub struct ListenerConfig {
     /// The memory that all sessions together may use for reading large protocol messages, in bytes.
     pub message_bytes: usize,
     /// The load balancers that name their clients by the PROXY protocol.
-    pub balancers: platform::proxy_protocol::Balancers,
+    pub balancers: Balancers,
 }
 
 /// The shutdown phase of the process, as sessions see it. The phases are in their order.
@@ -247,14 +250,12 @@ impl SqlListener {
     pub async fn end_sessions(&self, phase: Phase) {
         self.tasks.close();
         self.phase.send_modify(|current| *current = phase.max(*current));
-        self.relay.shut_down_hosted_sessions(None, phase);
         if phase == Phase::Closing
             && let Some(gateway) = self.gateway()
         {
             gateway.terminate_all();
         }
 
-        self.notify_hosts(phase).await;
         self.tasks.wait().await;
     }
 
@@ -297,12 +298,16 @@ impl SqlListener {
 
     /// Runs the future of a session that another port has opened, under admission control. [`Self::drain`] waits for it.
     pub fn run_session_task(&self, session: impl Future<Output = ()> + Send + 'static) {
-        self.counters.connections.fetch_add(1, Ordering::Relaxed);
+        self.count_connection();
         self.tasks.run("session", async move { SessionThread::new(&ADMISSION).run(session).await });
     }
 
-    fn admit(self: &Arc<Self>, stream: TcpStream, permit: PreauthPermit) {
+    pub(crate) fn count_connection(&self) {
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn admit(self: &Arc<Self>, stream: TcpStream, permit: PreauthPermit) {
+        self.count_connection();
         let sql_listener = self.clone();
         self.spawn_connection(async move { sql_listener.serve_connection(stream, permit).await });
     }
@@ -324,122 +329,194 @@ impl SqlListener {
     async fn serve_connection(&self, stream: TcpStream, permit: PreauthPermit) -> io::Result<()> {
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         let deadline = Instant::now() + self.config.startup_deadline;
+        let is_balanced = self.config.balancers.contains(permit.address.ip());
+        let mut address = permit.address;
+        if is_balanced {
+            let named = startup::client_address(&self.config.balancers, &stream, &permit).map(Ok).boxed();
+            let Some(client_address) = permit.unless_evicted(named).await? else { return Ok(()) };
+            address = client_address;
+        }
+
         // After a timeout or an eviction, go on, so that the startup code can tell the client why it is disconnected.
         let first = timeout_at(deadline, permit.unless_evicted(permit.first_byte(&stream))).await;
         let first = first.ok().filter(|_| !permit.is_evicted()).transpose()?;
 
         let mut stream = Socket::new(stream)?;
-        let socket = stream.descriptor();
-        let mut client_info = ClientInfo { permit, certificate: None, tls: None, deadline };
+        let local_address = permit.local_address;
+        let info = ClientInfo { address, local_address, is_balanced, is_proxied: false, certificate: None, tls: None };
+        let mut client = DirectClient { info, permit, descriptor: stream.descriptor(), deadline };
 
         // A client that starts with a TLS handshake uses libpq's `sslnegotiation=direct`.
         let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
         if !direct {
             let mut wire = MessageStream::new(stream, self.large_message_memory.clone());
-            if !self.serve_client(&mut wire, &client_info, &socket).boxed().await {
+            if !self.serve_client(&mut wire, &client).boxed().await {
                 return Ok(());
             }
             stream = wire.into_stream();
         }
 
         let Some(tls) = &self.config.tls else { return Ok(()) };
-        let accepted =
-            timeout_at(deadline, client_info.permit.unless_evicted(Box::pin(tls.accept(stream, POSTGRESQL)))).await??;
-        // Direct TLS requires ALPN. It prevents cross-protocol attacks, in which a TLS connection meant for another
-        // service is redirected to this port.
-        if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(POSTGRESQL) {
-            return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
-        }
+        let handshake = Box::pin(startup::accept_tls(tls, stream, direct));
+        let accepted = timeout_at(deadline, client.permit.unless_evicted(handshake)).await??;
 
-        client_info.tls = Some(accepted.binding);
-        client_info.certificate = accepted.subject.map(|subject| subject.name);
+        client.info.tls = Some(accepted.binding);
+        client.info.certificate = accepted.subject.map(|subject| subject.name);
         let mut wire = MessageStream::new(accepted.stream, self.large_message_memory.clone());
-        self.serve_client(&mut wire, &client_info, &socket).boxed().await;
+        self.serve_client(&mut wire, &client).boxed().await;
         Ok(())
     }
 
     /// Serves a client and closes the connection, or returns `true` if the client switches to TLS on the same socket.
-    async fn serve_client<S: AsyncRead + AsyncWrite + Unpin>(
+    async fn serve_client<S: AsyncRead + AsyncWrite + Unpin + Send>(
         &self,
         wire: &mut MessageStream<S>,
-        client_info: &ClientInfo,
-        socket: &Arc<OwnedFd>,
+        client: &DirectClient,
     ) -> bool {
-        match AssertUnwindSafe(self.run_session(wire, client_info, socket)).catch_unwind().await {
-            Ok(Err(StartupFailure::Silent)) if client_info.permit.is_evicted() => {
+        match AssertUnwindSafe(self.run_session(wire, client)).catch_unwind().await {
+            Ok(Err(StartupFailure::Silent)) if client.permit.is_evicted() => {
                 wire.say().report(&too_many_logins().fatal());
                 // Its place is needed now, so the client gets only what can be sent at once.
                 wire.close().now_or_never();
             }
-            Ok(Ok(()) | Err(StartupFailure::Silent)) => {}
+            Ok(Ok(())) => {}
             Ok(Err(StartupFailure::Tls)) => return true,
-            Ok(Err(StartupFailure::Discovery(error))) => wire.say().report(&error.fatal()),
-            Ok(Err(StartupFailure::Refused(error))) => {
-                self.counters.refused_connections.fetch_add(1, Ordering::Relaxed);
-                tracing::info!(target: gateway::backend::SQL_LOG, from = %client_info.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
-                wire.say().report(&error.fatal());
-            }
+            Ok(Err(failure)) => self.report_failure(failure, client.info.address, wire),
             Err(panic) => report_panic(wire, &*panic),
         }
 
         // A client that does not read its last messages must not keep a new one out.
-        client_info.permit.expose();
+        client.permit.expose();
         let close = async {
             wire.close().await;
             Ok(())
         };
-        let _ = tokio::time::timeout(self.config.startup_deadline, client_info.permit.unless_evicted(close)).await;
+        let _ = tokio::time::timeout(self.config.startup_deadline, client.permit.unless_evicted(close)).await;
         false
     }
 
-    async fn run_session<S: AsyncRead + AsyncWrite + Unpin>(
+    /// Tells a client why it gets no session.
+    pub(crate) fn report_failure<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        failure: StartupFailure,
+        from: SocketAddr,
+        wire: &mut MessageStream<S>,
+    ) {
+        match failure {
+            StartupFailure::Silent | StartupFailure::Tls => {}
+            StartupFailure::Discovery(error) => wire.say().report(&error.fatal()),
+            StartupFailure::Refused(error) => {
+                self.counters.refused_connections.fetch_add(1, Ordering::Relaxed);
+                tracing::info!(target: gateway::backend::SQL_LOG, %from, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
+                wire.say().report(&error.fatal());
+            }
+        }
+    }
+
+    async fn run_session<S: AsyncRead + AsyncWrite + Unpin + Send>(
         &self,
         wire: &mut MessageStream<S>,
-        client_info: &ClientInfo,
-        socket: &Arc<OwnedFd>,
+        client: &DirectClient,
     ) -> Result<(), StartupFailure> {
+        let has_tls = client.info.tls.is_some();
         let identified = Box::pin(async {
-            let hello = startup::hello(self, wire, client_info.tls.is_some()).await?;
-            let sql_node = self.sql_node.get().ok_or_else(startup::starting_up)?;
-            let gateway = sql_node.gateway();
-            if matches!(startup::asks_for_replication(&hello), Ok(true)) {
-                // On 57P03, libpq tries the next host of its list.
-                gateway.check_connected()?;
-            }
-            let system_user = login::authenticate(gateway, &self.authenticator, &hello, wire, client_info).await;
-            if let Err(StartupFailure::Refused(error)) = &system_user {
-                login::log_refusal(&hello, client_info, error);
-            }
-            Ok::<_, StartupFailure>((hello, sql_node, system_user?))
+            let hello = self.read_hello(wire, has_tls).await?;
+            let parameters = self.identify(&hello, wire, &client.info).await?;
+            Ok::<_, StartupFailure>((hello, parameters))
         });
-        let identified =
-            client_info.permit.unless_evicted(async { Ok(timeout_at(client_info.deadline, identified).await) }).await?;
-        let (hello, sql_node, system_user) = identified.map_err(|_| startup_timeout_error())??;
+        let identified = client.permit.unless_evicted(timeout_at(client.deadline, identified).map(Ok)).await?;
+        let (hello, parameters) = identified.map_err(|_| startup_timeout_error())??;
 
-        let log_refusal = |error: &SqlError| login::log_refusal(&hello, client_info, error);
-        let _slot = self.claim_session(sql_node.gateway(), startup::user(&hello)?).inspect_err(log_refusal)?;
-        let parameters = startup::session_parameters(&hello, system_user, &client_info.permit)?;
-        let mut session =
-            Box::pin(startup::open_session(sql_node, parameters.clone())).await.inspect_err(log_refusal)?;
-        client_info.permit.protect();
+        let (mut session, _slot) = Box::pin(self.open_for_client(&hello, &client.info, parameters.clone())).await?;
+        client.permit.protect();
 
         let database = session.backend().database.id;
-        let keepalive = Keepalive::start(Arc::clone(socket), &session, &self.tasks);
-        let has_tls = client_info.tls.is_some();
+        let keepalive = Keepalive::start(Arc::clone(&client.descriptor), &session, &self.tasks);
         let protocol_minor = u32::from(hello.protocol_number_minor);
         if session.asks_for_relay()
-            && let Some(host) =
+            && let Some(handover) =
                 self.hand_over(database, Login::new(parameters, has_tls, protocol_minor)).boxed().await?
         {
             session.discard();
-            return Ok(Box::pin(host.serve(wire, self.config().startup_deadline)).await?);
+            return Ok(Box::pin(handover.serve(wire, self.watch_phase())).await?);
         }
 
-        startup::welcome(&mut session, &client_info.permit.address.to_string(), has_tls, protocol_minor, wire);
+        startup::welcome(&mut session, &client.info.address.to_string(), has_tls, protocol_minor, wire);
         let serving = Connection::new(wire, session, keepalive, self.phase.subscribe(), &self.counters).run();
         catalog::user_types::in_session(database, serving).await;
         Ok(())
     }
+
+    /// Waits for the client's startup message. Serves a cancel request that comes in its place.
+    async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        wire: &mut MessageStream<S>,
+        is_active: bool,
+    ) -> Result<Startup, StartupFailure> {
+        let encryption =
+            Encryption { is_offered: self.config.tls.is_some(), is_required: self.config.tls_required, is_active };
+        match startup::hello(wire, encryption).await? {
+            Opening::Startup(hello) => Ok(hello),
+            Opening::Cancel(pid, secret) => {
+                if let Some(gateway) = self.gateway() {
+                    gateway.cancel(pid, secret).await;
+                }
+                Err(StartupFailure::Silent)
+            }
+        }
+    }
+
+    /// Authenticates a client, and returns the parameters of its session.
+    pub(crate) async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        hello: &Startup,
+        wire: &mut MessageStream<S>,
+        client_info: &ClientInfo,
+    ) -> Result<gateway::config::Startup, StartupFailure> {
+        let gateway = self.gateway().ok_or_else(startup::starting_up)?;
+        if matches!(startup::asks_for_replication(hello), Ok(true)) {
+            // On 57P03, libpq tries the next host of its list.
+            gateway.check_connected()?;
+        }
+
+        let system_user = login::authenticate(gateway, &self.authenticator, hello, wire, client_info).await;
+        if let Err(StartupFailure::Refused(error)) = &system_user {
+            login::log_refusal(hello, client_info, error);
+        }
+        Ok(startup::session_parameters(hello, system_user?, client_info.address, client_info.local_address)?)
+    }
+
+    /// Opens the session of an authenticated client, and takes its slot.
+    pub(crate) async fn open_for_client(
+        &self,
+        hello: &Startup,
+        client_info: &ClientInfo,
+        parameters: gateway::config::Startup,
+    ) -> Result<(Session, OwnedSemaphorePermit), SqlError> {
+        let log_refusal = |error: &SqlError| login::log_refusal(hello, client_info, error);
+        let sql_node = self.sql_node.get().ok_or_else(startup::starting_up)?;
+        let slot = self.claim_session(sql_node.gateway(), &parameters.user);
+        let slot = slot.map_err(|error| self.refer_to_peers(error)).inspect_err(log_refusal)?;
+
+        let session = Box::pin(startup::open_session(sql_node, parameters)).await.inspect_err(log_refusal)?;
+        Ok((session, slot))
+    }
+
+    /// Gives the error of a full node the code 57P03 if the cluster has others. Only after that code does a client
+    /// try the next host of its list.
+    fn refer_to_peers(&self, error: SqlError) -> SqlError {
+        if self.relay.has_peers() { error.with_sqlstate(SqlState::CANNOT_CONNECT_NOW) } else { error }
+    }
+}
+
+/// A client that is connected to this port.
+struct DirectClient {
+    info: ClientInfo,
+    /// The connection's place in the limit on unauthenticated connections.
+    permit: PreauthPermit,
+    descriptor: Arc<OwnedFd>,
+    /// The time by which startup and authentication must be complete.
+    deadline: Instant,
 }
 
 /// Logs a panic that has ended a session, and replaces the unsent output with a FATAL error.
@@ -450,7 +527,7 @@ pub(crate) fn report_panic<S: AsyncRead + AsyncWrite + Unpin>(wire: &mut Message
     wire.say().report(&error.fatal());
 }
 
-fn startup_timeout_error() -> SqlError {
+pub(crate) fn startup_timeout_error() -> SqlError {
     sql_error!(PROTOCOL_VIOLATION, "canceling connection due to startup timeout")
 }
 fn too_many_logins() -> SqlError {

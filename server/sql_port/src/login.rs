@@ -34,11 +34,8 @@ use pgwire::{
         startup::{Authentication, MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY, PasswordMessageFamily, Startup},
     },
 };
-use platform::{clock::on_thread, port_secret::socket_owner, preauth_limit::PreauthPermit};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    time::Instant,
-};
+use platform::{clock::on_thread, port_secret::socket_owner};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{
     authenticator::{Authenticator, certificate_identity, check_password_transport, not_confirmed, wrong_password},
@@ -50,14 +47,18 @@ use super::{
 /// The facts about a client's connection that authentication needs.
 #[derive(Debug)]
 pub struct ClientInfo {
-    /// The connection's slot in the limit on unauthenticated connections. It also holds the client's address.
-    pub permit: PreauthPermit,
+    /// The client's address.
+    pub address: SocketAddr,
+    /// The address to which the client has connected.
+    pub local_address: SocketAddr,
+    /// Whether the client has come through a load balancer that sends the PROXY protocol.
+    pub is_balanced: bool,
+    /// Whether these facts are what `flaredb proxy` has reported.
+    pub is_proxied: bool,
     /// The common name of the client's verified certificate.
     pub certificate: Option<String>,
     /// The SCRAM channel binding to the server's certificate; `None` without TLS.
     pub tls: Option<ScramServerAuth>,
-    /// The time by which startup and authentication must be complete.
-    pub deadline: Instant,
 }
 
 fn scram_secret(verifier: Verifier) -> ScramSecret {
@@ -70,7 +71,7 @@ pub fn log_refusal(hello: &Startup, client_info: &ClientInfo, error: &SqlError) 
     let user = startup::user(hello).unwrap_or_default();
     let database = startup::database(hello).unwrap_or_default();
     let transport = if client_info.tls.is_some() { "TLS" } else { "plain" };
-    log_refused_login(transport, client_info.permit.address, user, database, &error.message);
+    log_refused_login(transport, client_info.address, user, database, &error.message);
 }
 
 /// Returns how a client that has connected `from` one address `to` another must authenticate. Fails as
@@ -103,17 +104,22 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<Option<String>, StartupFailure> {
     let user = startup::user(hello)?;
     let database = startup::database(hello)?;
-    let address = client_info.permit.address.ip();
+    let address = client_info.address.ip();
     let applicant = LoginRequest {
         user,
         database,
         address,
         tls: client_info.tls.is_some(),
         certificate: client_info.certificate.as_deref(),
-        is_proxied: false,
+        is_proxied: client_info.is_proxied,
     };
-    let permit = &client_info.permit;
-    let verifier = match required_credential(gateway, &applicant, permit.address, permit.local_address).await? {
+    // A load balancer must not lend its own user to its clients.
+    let required = if client_info.is_balanced {
+        gateway.proof(&applicant).await?
+    } else {
+        required_credential(gateway, &applicant, client_info.address, client_info.local_address).await?
+    };
+    let verifier = match required {
         RequiredCredential::None => return Ok(None),
         RequiredCredential::Certificate => return Ok(certificate_identity(&applicant)),
         RequiredCredential::External(external) => {

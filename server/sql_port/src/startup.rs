@@ -1,22 +1,30 @@
 //! Connection startup, from the accepted socket to the session's first ReadyForQuery.
 
-use std::sync::Arc;
+use std::{io, net::SocketAddr, sync::Arc};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use catalog::error::{SqlError, SqlState, sql_error};
 use pgwire::messages::{
     PgWireFrontendMessage, SslNegotiationMetaMessage,
     response::SslResponse,
     startup::{Authentication, Startup},
 };
-use platform::preauth_limit::PreauthPermit;
+use platform::{
+    preauth_limit::PreauthPermit,
+    proxy_protocol::Balancers,
+    tls::{AcceptedConnection, POSTGRESQL, Tls},
+};
+use rustix::net::SendFlags;
 use session::{Session, SqlNode};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
 use uuid::Uuid;
 
 use super::{
+    backend::Backend,
     guard::{BadFrame, NEWEST},
-    listener::SqlListener,
     wire::{MessageStream, WireError},
 };
 
@@ -46,8 +54,8 @@ impl From<SqlError> for StartupFailure {
         StartupFailure::Refused(error)
     }
 }
-impl From<std::io::Error> for StartupFailure {
-    fn from(_: std::io::Error) -> Self {
+impl From<io::Error> for StartupFailure {
+    fn from(_: io::Error) -> Self {
         StartupFailure::Silent
     }
 }
@@ -64,31 +72,76 @@ pub fn fatal(error: &WireError) -> Option<SqlError> {
     Some(SqlError::new(state, error.to_string()).fatal())
 }
 
-/// Waits for the startup message, handling encryption and cancel requests. `encrypted` means that TLS is already
-/// active.
+/// What a port offers and demands, and what a connection has.
+#[derive(Clone, Copy, Debug)]
+pub struct Encryption {
+    /// Whether the port has a certificate.
+    pub is_offered: bool,
+    /// Whether a client without TLS is refused.
+    pub is_required: bool,
+    /// Whether the TLS handshake has been made.
+    pub is_active: bool,
+}
+
+/// What a client has connected for.
+pub enum Opening {
+    /// A session.
+    Startup(Startup),
+    /// A CancelRequest, with its process id and its secret. Nothing is sent in response.
+    Cancel(u32, Bytes),
+}
+
+/// Returns the address of the client on a new connection. That is the peer, unless that is one of `balancers`. Returns
+/// `None` if the connection is to be closed, because it has no valid header.
+pub async fn client_address(balancers: &Balancers, stream: &TcpStream, permit: &PreauthPermit) -> Option<SocketAddr> {
+    match balancers.client_address(stream, permit.address).await {
+        Ok(address) => address.map(|address| SocketAddr::new(address.ip().to_canonical(), address.port())),
+        Err(missing) => {
+            tracing::info!(target: gateway::backend::SQL_LOG, from = %permit.address, reason = %missing, "a SQL connection was refused");
+            let mut report = BytesMut::new();
+            Backend(&mut report, pg::Encoding::default()).report(&sql_error!(PROTOCOL_VIOLATION, "{missing}").fatal());
+            // The buffer of a new socket has room for the error, unless the peer is gone.
+            let _ = rustix::net::send(stream, &report, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
+            None
+        }
+    }
+}
+
+/// Performs the TLS handshake with a client. `is_direct` means that it has sent no SSLRequest.
+pub async fn accept_tls<S: AsyncRead + AsyncWrite + Unpin>(
+    tls: &Tls,
+    stream: S,
+    is_direct: bool,
+) -> io::Result<AcceptedConnection<S>> {
+    let accepted = tls.accept(stream, POSTGRESQL).await?;
+    // Direct TLS requires ALPN. It prevents cross-protocol attacks, in which a TLS connection meant for another
+    // service is redirected to this port.
+    if is_direct && accepted.stream.get_ref().1.alpn_protocol() != Some(POSTGRESQL) {
+        return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
+    }
+    Ok(accepted)
+}
+
+/// Waits for the startup message or a cancel request, and answers the requests for encryption before it.
 pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
-    sql_listener: &SqlListener,
     wire: &mut MessageStream<S>,
-    encrypted: bool,
-) -> Result<Startup, StartupFailure> {
-    let tls = sql_listener.config().tls.as_ref().filter(|_| !encrypted);
+    encryption: Encryption,
+) -> Result<Opening, StartupFailure> {
+    let accepts_tls = encryption.is_offered && !encryption.is_active;
     for _ in 0..OPENINGS_MAX {
         match wire.opening().await? {
             None => return Err(StartupFailure::Silent),
-            Some(PgWireFrontendMessage::Startup(_)) if !encrypted && sql_listener.config().tls_required => {
+            Some(PgWireFrontendMessage::Startup(_)) if encryption.is_required && !encryption.is_active => {
                 return Err(StartupFailure::Refused(tls_required_error()));
             }
             Some(PgWireFrontendMessage::Startup(hello)) => {
                 negotiate_version(&hello, wire);
-                return Ok(hello);
+                return Ok(Opening::Startup(hello));
             }
             Some(PgWireFrontendMessage::CancelRequest(request)) => {
-                if let Some(gateway) = sql_listener.gateway() {
-                    gateway.cancel(request.pid as u32, request.secret_key.to_bytes()).await;
-                }
-                return Err(StartupFailure::Silent);
+                return Ok(Opening::Cancel(request.pid as u32, request.secret_key.to_bytes()));
             }
-            Some(PgWireFrontendMessage::SslNegotiation(SslNegotiationMetaMessage::PostgresSsl(_))) if tls.is_some() => {
+            Some(PgWireFrontendMessage::SslNegotiation(SslNegotiationMetaMessage::PostgresSsl(_))) if accepts_tls => {
                 if wire.has_unread_input() {
                     return Err(StartupFailure::Refused(unencrypted_data_error()));
                 }
@@ -151,15 +204,16 @@ pub fn asks_for_replication(hello: &Startup) -> Result<bool, SqlError> {
 pub fn session_parameters(
     hello: &Startup,
     system_user: Option<String>,
-    connection: &PreauthPermit,
+    client_address: SocketAddr,
+    server_address: SocketAddr,
 ) -> Result<gateway::config::Startup, SqlError> {
     let settings = hello.parameters.iter().filter(|(name, _)| is_setting(name));
     Ok(gateway::config::Startup {
         user: user(hello)?.to_owned(),
         database: database(hello)?.to_owned(),
         parameters: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),
-        client_address: connection.address.to_string(),
-        server_address: connection.local_address.to_string(),
+        client_address: client_address.to_string(),
+        server_address: server_address.to_string(),
         is_replication: asks_for_replication(hello)?,
         system_user,
         ..Default::default()

@@ -94,6 +94,8 @@ pub enum DuplexEvent {
 pub struct MessageStream<S> {
     stream: S,
     input: BytesMut,
+    /// The number of bytes that have been read from the socket.
+    received_bytes: u64,
     output: BytesMut,
     flush_due: bool,
     budget: MessageBudget,
@@ -116,6 +118,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         Self {
             stream,
             input,
+            received_bytes: 0,
             output,
             flush_due: false,
             budget,
@@ -181,6 +184,36 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         self.output = BytesMut::new();
         let unread_input = std::mem::take(&mut self.input).to_vec();
         (&mut self.stream, unread_input)
+    }
+
+    /// Returns whether a part of a long message has been taken out of the read buffer.
+    pub fn is_inside_long_message(&self) -> bool {
+        self.long_message.is_some()
+    }
+
+    /// Reads until the socket has yielded `total_bytes` since its start, and returns all that has not been consumed.
+    /// Fails if that is more than `unread_bytes_max`, or than the node has room for. Cancel-safe.
+    pub async fn read_ahead(&mut self, total_bytes: u64, unread_bytes_max: usize) -> io::Result<&[u8]> {
+        debug_assert!(self.long_message.is_none(), "the read buffer has all unread bytes");
+        let missing_bytes = total_bytes.checked_sub(self.received_bytes);
+        let unread_bytes = missing_bytes.map(|bytes| self.input.len().saturating_add(bytes as usize));
+        let mut charge = self.group.sibling();
+        if !unread_bytes.is_some_and(|bytes| bytes <= unread_bytes_max && charge.try_resize(bytes).is_ok()) {
+            return Err(io::Error::other("the client has sent too much that is not read yet"));
+        }
+
+        while self.received_bytes < total_bytes {
+            if !self.fill().await? {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(&self.input)
+    }
+
+    /// Makes a new stream begin with bytes that another one has read from the same client.
+    pub fn put_back(&mut self, unread_input: Vec<u8>) {
+        debug_assert!(self.received_bytes == 0, "the bytes precede those of the socket");
+        self.input.extend_from_slice(&unread_input);
     }
 
     /// Reads the next startup packet. Returns `None` if the client has disconnected.
@@ -416,7 +449,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
         self.input.reserve(if self.long_message.is_some() { LONG_MESSAGE_BYTES } else { INPUT_BYTES });
         // A long message is charged between two reads, so one read must not bring much of it.
         let mut room = (&mut self.input).limit(LONG_MESSAGE_BYTES);
-        Ok(self.stream.read_buf(&mut room).await? > 0)
+        let length = self.stream.read_buf(&mut room).await?;
+        self.received_bytes += length as u64;
+        Ok(length > 0)
     }
 }
 

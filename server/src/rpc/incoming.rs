@@ -1,7 +1,7 @@
 //! Admits gRPC connections: limits unauthenticated ones, and reads the role of a certificate or demands the node's
 //! secret ([`platform::port_secret`]).
 //! A node's connection may instead carry plain frames, ask to be relayed to another node ([`platform::relay`]),
-//! or bring a client's SQL session ([`sql_port::relay`]).
+//! or bring a client's SQL session ([`sql_port::relay`]), as that of a proxy does.
 //!
 //! Without certificates, only a connection's first call shows whether it is a node's, an administrator's or a KV
 //! client's. Until it has made one, with the secret if that is demanded, it has no slot, and newer connections may
@@ -225,11 +225,16 @@ pub fn admitted(
                     let caller = Caller { subject, address, owes_secret, memory, turn_queue, permit, slots, slot };
                     return Some(AuthenticatedConnection::new(socket, caller, is_link));
                 }
+                Protocol::Session(descriptor) if !owes_secret => {
+                    let slot = slot.or_else(|| slots.claim(subject.role).ok())?;
+                    let answer = sql_listener.answer_relay(socket, descriptor, subject.role);
+                    // A session outlasts the slot, or it could crowd out Raft. `--max-connections` limits sessions.
+                    tasks.run("request of an entry", answer.map(move |()| drop(slot)));
+                }
+                Protocol::Session(_) => {}
                 _ if !is_link => {}
                 Protocol::Relay => tasks.run("relay", serve_relay(socket, callees, node, slot?)),
                 Protocol::Frames => tasks.run("frames of a node", serve_frames(socket, node, slot?)),
-                // Sessions keep no slot, or they could crowd out Raft. `--max-connections` limits them.
-                Protocol::Session(descriptor) => sql_listener.admit_entry_node(socket, descriptor),
             }
             None
         }

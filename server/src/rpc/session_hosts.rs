@@ -1,23 +1,22 @@
-//! Finds and reaches the node to which a SQL session is relayed: the network under [`sql_port::relay`].
+//! Tells [`sql_port::relay`] which nodes the cluster has, and which of them leads a database.
 
-use std::{io, os::fd::OwnedFd, sync::Arc};
+use std::{io, sync::Arc};
 
 use futures::future::BoxFuture;
 use kv::Pd;
 use node::Node;
-use platform::{channels::Channels, socket::Socket};
 use sql_port::relay::Peers;
 
 /// The other nodes of the cluster, as hosts of this node's sessions.
 pub struct SessionHosts {
     /// This node, which knows PD and the addresses of the stores.
     pub node: Arc<Node>,
-    /// Opens the connections, with the node's certificate.
-    pub channels: Arc<Channels>,
+    /// The gRPC address at which the other nodes reach it.
+    pub own_address: String,
 }
 
 impl Peers for SessionHosts {
-    fn find_host(&self, database: u32) -> BoxFuture<'_, io::Result<Option<String>>> {
+    fn find_leader(&self, database: u32) -> BoxFuture<'_, io::Result<Option<String>>> {
         Box::pin(async move {
             let leader = self.node.pd_client().database_leader(database).await.map_err(io::Error::other)?;
             let own_store = self.node.running_store().map(|(_, store)| store);
@@ -25,7 +24,20 @@ impl Peers for SessionHosts {
         })
     }
 
-    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<(Box<dyn Socket>, OwnedFd)>> {
-        Box::pin(self.channels.connect_for_session(address))
+    fn cluster(&self) -> u64 {
+        self.node.running_store().map_or(0, |(cluster, _)| cluster.0)
+    }
+
+    fn members(&self) -> Vec<String> {
+        self.node.member_addresses()
+    }
+
+    fn other_members(&self) -> Vec<String> {
+        let mut members = self.members();
+        // A replaced store has the address of its successor.
+        members.sort();
+        members.dedup();
+        members.retain(|address| *address != self.own_address);
+        members
     }
 }

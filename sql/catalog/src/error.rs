@@ -516,6 +516,11 @@ impl SqlError {
         self.0.message = message.into();
         self
     }
+    /// Replaces the error code.
+    pub fn with_sqlstate(mut self, sqlstate: SqlState) -> Self {
+        self.0.sqlstate = sqlstate;
+        self
+    }
     /// Sets the error's DETAIL message. One that shows the values of a row needs [`Self::with_row_detail`].
     pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.0.detail = Some(detail.into());

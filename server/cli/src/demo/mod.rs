@@ -3,6 +3,7 @@
 //! ```text
 //!   browser ──► proxy ──► the HTTP port of the node that has run longest
 //!                 └─► nodes      one `flaredb start` process each
+//!   psql ──► `flaredb proxy` ──► the nodes
 //!   load ──► `flaredb workload tpcc`, against the SQL ports of all nodes
 //! ```
 
@@ -11,6 +12,7 @@ mod load;
 mod nodes;
 mod ports;
 mod proxy;
+mod sql_proxy;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
@@ -22,7 +24,7 @@ use tokio::net::TcpListener;
 use tools::encryption_key::EncryptionKeyOptions;
 
 pub(super) use self::child::exit_with_parent;
-use self::{load::LoadOptions, nodes::Nodes, ports::PortAllocator};
+use self::{load::LoadOptions, nodes::Nodes, ports::PortAllocator, sql_proxy::ProxyPorts};
 use super::{hangup::Hangups, start::ShutdownSignals};
 use crate::{
     banner::{self, Ports},
@@ -44,8 +46,8 @@ pub struct DemoOptions {
     /// The directory in which to keep the data and the nodes' logs. By default they are deleted when the demo ends.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The SQL address of the first node; the other nodes use the next ports. The gRPC ports are 100 higher, and the
-    /// web console's port is 200 higher. With port 0, all ports are free ones.
+    /// The SQL address of the first node; the other nodes use the next ports. The proxy's port is 10 higher, the
+    /// gRPC ports 100, and the web console's port 200. With port 0, all ports are free ones.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5433")]
     sql_listen: String,
     /// Serves Arrow Flight SQL too, on ports that are 300 higher than the SQL ports.
@@ -82,6 +84,7 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
 
     let mut allocator = PortAllocator::new(first);
     let console = allocator.console()?;
+    let proxy_ports = allocator.proxy()?;
     let ports = (0..options.nodes).map(|index| allocator.node(index, options.flight)).collect::<Result<_, _>>()?;
 
     let memory_mib = (options.memory.unwrap_or_default().bytes() >> 20) / usize::from(options.nodes);
@@ -89,10 +92,15 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
     // Use a single-threaded runtime, so that the main thread starts all child processes. Linux kills a child
     // (PR_SET_PDEATHSIG) as soon as the thread that started it exits, even if the demo is still running.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(supervise(Arc::new(nodes), console, &options.load))
+    runtime.block_on(supervise(Arc::new(nodes), console, proxy_ports, &options.load))
 }
 
-async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -> anyhow::Result<()> {
+async fn supervise(
+    nodes: Arc<Nodes>,
+    console: SocketAddr,
+    proxy_ports: ProxyPorts,
+    load: &LoadOptions,
+) -> anyhow::Result<()> {
     let mut signals = ShutdownSignals::listen()?;
     let hangups = Hangups::listen()?;
     let listener =
@@ -100,7 +108,8 @@ async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -
 
     let serve = async {
         nodes.start_all().await?;
-        print_banner(&nodes, console);
+        let _proxy = sql_proxy::start(&nodes, proxy_ports).await?;
+        print_banner(&nodes, console, proxy_ports.sql);
 
         let router = proxy::router(nodes.clone(), console);
         let tasks = Tasks::default();
@@ -120,15 +129,16 @@ async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -
     result
 }
 
-/// Prints the addresses of the first node and of the console, and how to use them.
-fn print_banner(nodes: &Nodes, console: SocketAddr) {
+/// Prints the addresses of the proxy, the nodes and the console, and how to use them.
+fn print_banner(nodes: &Nodes, console: SocketAddr, proxy: SocketAddr) {
     let first = nodes.ports()[0];
     let count = nodes.ports().len();
     let sql_ports = Vec::from_iter(nodes.ports().iter().map(|ports| ports.sql.port().to_string())).join(", ");
-    let psql = banner::psql_command(first.sql);
+    let psql = banner::psql_command(proxy);
 
     let mut paragraphs = vec![
-        format!("FlareDB runs with {count} nodes, on the SQL ports {sql_ports}. Connect with:\n\n    {psql}"),
+        format!("FlareDB runs with {count} nodes behind a proxy. Connect with:\n\n    {psql}"),
+        format!("The nodes themselves have the SQL ports {sql_ports}."),
         format!("The console, where you can stop and start nodes:\n\n    http://{console}/"),
         format!("Inspect the cluster with:\n\n    flaredb ctl --endpoint {} cluster status", first.grpc),
     ];
@@ -137,7 +147,7 @@ fn print_banner(nodes: &Nodes, console: SocketAddr) {
     }
     paragraphs.push(format!("The logs are in {}. Ctrl-C ends the demo.", nodes.data_dir().display()));
 
-    banner::print(Ports { http: console, ..first }, &paragraphs);
+    banner::print(Ports { http: console, ..first }, Some(proxy), &paragraphs);
 }
 
 /// A temporary directory, which is deleted with its contents when this value is dropped.

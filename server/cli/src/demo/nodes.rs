@@ -2,6 +2,7 @@
 
 use std::{
     ffi::OsString,
+    net::SocketAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -19,7 +20,7 @@ use crate::{
 };
 
 /// The pause between two checks whether a new node is ready.
-const READY_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const READY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a node may take to answer. The node's own timeouts are shorter.
 const NODE_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -82,8 +83,14 @@ impl Nodes {
         running.min().map(|(_, index)| self.ports[index])
     }
 
-    async fn is_ready(&self, node: &Ports) -> bool {
-        let answer = self.http.get(format!("http://{}/readyz", node.http)).send().await;
+    /// Returns the value of `--join`.
+    pub fn founders(&self) -> String {
+        Vec::from_iter(self.ports.iter().map(|ports| ports.grpc.to_string())).join(",")
+    }
+
+    /// Returns whether the process with this HTTP port takes clients.
+    pub async fn is_ready(&self, http: SocketAddr) -> bool {
+        let answer = self.http.get(format!("http://{http}/readyz")).send().await;
         answer.is_ok_and(|response| response.status().is_success())
     }
 
@@ -92,7 +99,7 @@ impl Nodes {
         let mut ready = Vec::new();
         for (index, ports) in self.ports.iter().enumerate() {
             if let Some(started) = self.running_since(index)
-                && self.is_ready(ports).await
+                && self.is_ready(ports.http).await
             {
                 ready.push((index, started));
             }
@@ -107,7 +114,7 @@ impl Nodes {
         }
 
         let Ports { sql, grpc, http, flight } = self.ports[index];
-        let founders = Vec::from_iter(self.ports.iter().map(|ports| ports.grpc.to_string())).join(",");
+        let founders = self.founders();
         let log_format = if matches!(self.log.log_format, LogFormat::Json) { "json" } else { "text" };
         let flags = [
             format!("--listen={grpc}"),
@@ -156,7 +163,7 @@ impl Nodes {
         }
 
         for ports in &self.ports {
-            while !self.is_ready(ports).await {
+            while !self.is_ready(ports.http).await {
                 for index in 0..self.ports.len() {
                     let is_running = self.running_since(index).is_some();
                     ensure!(is_running, "node {} has ended: {}", index + 1, last_line(&self.log_file(index)));

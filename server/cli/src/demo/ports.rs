@@ -5,8 +5,11 @@ use std::net::SocketAddr;
 use anyhow::Context;
 use tokio::net::TcpSocket;
 
+use super::sql_proxy::ProxyPorts;
 use crate::banner::Ports;
 
+/// The offset of the proxy's ports from the first SQL port, and from that of the console. The nodes' come before them.
+const PROXY_PORTS_AFTER_FIRST: u16 = 10;
 /// The offset of the gRPC ports from the SQL ports.
 const GRPC_PORTS_AFTER_SQL: u16 = 100;
 /// The offset of the web console's port from the first SQL port. The nodes' own HTTP ports come right after it.
@@ -31,6 +34,12 @@ impl PortAllocator {
     /// Assigns the address of the web console.
     pub fn console(&mut self) -> anyhow::Result<SocketAddr> {
         self.allocate(CONSOLE_PORT_AFTER_SQL)
+    }
+
+    /// Assigns the addresses of the proxy.
+    pub fn proxy(&mut self) -> anyhow::Result<ProxyPorts> {
+        let sql = self.allocate(PROXY_PORTS_AFTER_FIRST)?;
+        Ok(ProxyPorts { sql, http: self.allocate(CONSOLE_PORT_AFTER_SQL + PROXY_PORTS_AFTER_FIRST)? })
     }
 
     /// Assigns the addresses of the node `index`, counted from 0.

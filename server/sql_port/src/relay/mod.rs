@@ -1,58 +1,140 @@
-//! Relays a new session to the node that leads its database's data (`flaredb.session_relay`).
+//! Runs a session on another node than the one to which its client has connected, and moves it between nodes.
+//!
+//! The *entry* has the client's connection, and copies its bytes. The *host* runs the session. An entry is either a
+//! [proxy](crate::proxy), or a node that relays the session to the leader of its database (`flaredb.session_relay`).
 //!
 //! ```text
-//!   client ── TLS, login ──► entry node ── gRPC port, nodes' TLS: Login ──► host
-//!                                       ◄── HostResponse ──────────────────
-//!          ◄═══ the entry node copies bytes, and reads none of them ═══════► the session
+//!   client ── TLS ──► entry ── gRPC port, nodes' TLS: a request ──► host
+//!                           ◄── a response ────────────────────────
+//!          ◄══ the client's protocol; the host adds signals for the entry ══► the session
 //! ```
 //!
-//! **The entry node does the whole login**, and even opens the session. So login rules, channel binding, client
-//! certificates and all errors are those of a direct session, and the setting has its usual sources. If the host does
-//! not accept in time, that session simply goes on. Otherwise it is discarded before the client has heard of it.
+//! **Only a node can vouch for a login.** An entry node does the whole login, and even opens the session. If no host
+//! accepts in time, that session simply goes on. A proxy only reports what it sees of the connection, and the host
+//! does the login.
 //!
-//! The host believes the client's identity and address because the caller has a node's certificate. No byte of the
-//! client reaches it before the `Login`. It never relays the session further, so there are no loops.
+//! # A move
 //!
-//! The process id and the cancel key are the host's, and any node passes a CancelRequest on. The entry node cannot see
-//! where a transaction ends. When it shuts down, it tells each host on a connection of its own, and the host ends the
-//! sessions as in its own shutdown.
+//! The host knows where a transaction ends, so it begins a move: when it stops, or when another node leads the data.
 //!
-//! Each node watches the socket through which it hears the client (`keepalive`), and the entry node also
-//! watches that to the host. The end of one socket closes the other.
+//! ```text
+//!        entry                      old host                      new host
+//!   1                                  ── Transfer, the state ──►     opens a copy of the session
+//!                                      ◄── a ticket ─────────────
+//!   2   stops reading ◄── Signal::Move ──
+//!   3      ── Redeem: the ticket, the number of bytes sent ─────►
+//!                                      ◄── that number ──────────
+//!   4                 reads up to it   ── the unread bytes ─────►
+//!                                      ◄── received ─────────────
+//!   5         ◄── Signal::Switch ───── ends its session
+//!   6      ── go on ────────────────────────────────────────────►     runs the unread bytes
+//! ```
+//!
+//! **The old host alone decides**, in step 5. After any earlier failure it sends `Signal::Stay`, and goes on with the
+//! bytes that it has. The copy runs nothing before step 6, which only follows `Signal::Switch`. So no message runs
+//! twice, whichever process dies. The state, which says as whom the session acts, never passes through the entry.
+//!
+//! The number of bytes marks the end of the client's input without a frame around each of its packets. So statements
+//! pay nothing for the ability to move, and a client that pipelines moves like any other.
+//!
+//! # Failures
+//!
+//! An entry pings each of its hosts, and ends the sessions of one that is silent ([`hosts`]). Each side also watches
+//! the socket through which it hears the client (`keepalive`). The end of one socket closes the other.
+//!
+//! An entry that stops cannot keep its clients. It ends their input, so that the host answers all that it has got.
 
-mod entry;
+mod arrival;
+pub(crate) mod departure;
+pub(crate) mod entry;
+mod forwarder;
+mod handover;
 mod host;
-mod messages;
+pub mod hosts;
+pub(crate) mod messages;
 
 use std::{
-    collections::BTreeMap,
+    collections::HashMap,
+    io,
     sync::{Arc, OnceLock, atomic::AtomicU64},
 };
 
+use futures::{channel::oneshot, future::BoxFuture};
 use parking_lot::Mutex;
+use platform::{channels::Channels, clock::Tasks};
+use tokio::sync::Semaphore;
 
-pub use self::entry::Peers;
-use self::host::HostedSession;
-pub(crate) use self::messages::Login;
+use self::{arrival::Redeemer, hosts::Hosts, messages::Ticket};
 
-/// A node's state as an entry node and as a host.
-#[derive(Default)]
+/// The most sessions that leave a stopping node at once. Their handshakes must not crowd the other nodes' ports.
+const DEPARTURES_MAX: usize = 16;
+
+/// What a node knows of the other nodes of its cluster.
+pub trait Peers: Send + Sync {
+    /// Returns the gRPC address of the node that leads the data of the database with this oid. Returns `None` if that
+    /// is this node, or if no single node does. Fails if PD does not answer.
+    fn find_leader(&self, database: u32) -> BoxFuture<'_, io::Result<Option<String>>>;
+
+    /// Returns the id of the cluster, or 0 until the node has joined one.
+    fn cluster(&self) -> u64;
+
+    /// Returns the gRPC addresses of all nodes of the cluster.
+    fn members(&self) -> Vec<String>;
+
+    /// Returns the same without that of this node.
+    fn other_members(&self) -> Vec<String>;
+}
+
+/// The other nodes, and the connections to them.
+struct Network {
+    peers: Box<dyn Peers>,
+    hosts: Arc<Hosts>,
+}
+
+/// A node's state as an entry and as a host.
 pub struct SessionRelay {
-    /// The other nodes. No session is relayed until they are set.
-    pub peers: OnceLock<Arc<dyn Peers>>,
+    /// No session is relayed or moved until this is set.
+    network: OnceLock<Network>,
     /// The number of sessions that this node has relayed since it started.
     pub relayed_total: AtomicU64,
     /// The number of sessions that have stayed on this node because no host was found or accepted them in time.
     pub fallbacks_total: AtomicU64,
-    /// The number of this node's clients on each host, by its gRPC address. Includes those that wait for an answer.
-    clients_by_host: Mutex<BTreeMap<String, usize>>,
-    /// The sessions that run here for the clients of other nodes, by process id.
-    hosted_sessions: Mutex<BTreeMap<u32, HostedSession>>,
+    /// The number of sessions that have moved from this node to another.
+    pub moves_total: AtomicU64,
+    /// The number of moves after which the session went on here.
+    pub failed_moves_total: AtomicU64,
+    departures: Semaphore,
+    /// The copies of sessions that wait for their entries.
+    tickets: Mutex<HashMap<Ticket, oneshot::Sender<Redeemer>>>,
+}
+
+impl Default for SessionRelay {
+    fn default() -> Self {
+        SessionRelay {
+            network: OnceLock::new(),
+            relayed_total: AtomicU64::new(0),
+            fallbacks_total: AtomicU64::new(0),
+            moves_total: AtomicU64::new(0),
+            failed_moves_total: AtomicU64::new(0),
+            departures: Semaphore::new(DEPARTURES_MAX),
+            tickets: Mutex::default(),
+        }
+    }
 }
 
 impl SessionRelay {
-    /// Returns the number of this node's clients whose sessions run on other nodes.
+    /// Lets sessions go to the other nodes. Their pings run among `node_tasks`. Only the first call counts.
+    pub fn join(&self, peers: Box<dyn Peers>, channels: Arc<Channels>, node_tasks: Tasks) {
+        self.network.get_or_init(|| Network { peers, hosts: Hosts::new(channels, node_tasks) });
+    }
+
+    /// Returns the number of this node's clients whose sessions are relayed.
     pub fn open_sessions(&self) -> usize {
-        self.clients_by_host.lock().values().sum()
+        self.network.get().map_or(0, |network| network.hosts.open_sessions())
+    }
+
+    /// Returns whether the cluster has other nodes, to which a client could turn.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.network.get().is_some_and(|network| !network.peers.other_members().is_empty())
     }
 }

@@ -1,0 +1,201 @@
+//! The old host's side of a move: decides when a session leaves and where it goes, and hands it over.
+
+use std::{io, sync::atomic::Ordering, time::Duration};
+
+use catalog::error::{SqlError, SqlResult};
+use kv::Clock;
+use platform::clock::SystemClock;
+use prost::Message;
+use session::Session;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::{SemaphorePermit, watch},
+    time::{Instant, timeout},
+};
+
+use super::{
+    Network, SessionRelay,
+    handover::HANDOVER_TIMEOUT,
+    messages::{self, Request, Signal, Ticket},
+};
+use crate::{Phase, SqlListener, wire::MessageStream};
+
+/// The longest time for which a move holds a session up. Then it goes on where it is.
+pub(super) const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most bytes of a client that move with its session. That is more than the kernels of entry and host buffer.
+pub(super) const UNREAD_BYTES_MAX: usize = 64 << 20;
+/// The pause after which a session that could not leave a stopping node tries again.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// The number of transactions after which a session asks PD again for the leader of its data.
+const TRANSACTIONS_PER_LEADER_CHECK: u32 = 1024;
+
+/// How a session has come to its host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// An entry node has chosen this node as the leader of the session's data.
+    Node,
+    /// A proxy, which knows no leaders, has chosen this node.
+    Proxy,
+    /// The session has moved here.
+    Move,
+}
+
+/// Why a session is to move now.
+pub(crate) enum Occasion<'a> {
+    /// This node stops, and it is the session's turn to leave.
+    Stop { _turn: Option<SemaphorePermit<'a>> },
+    /// Another node may lead the session's data.
+    LeaderCheck,
+}
+
+/// The ability of a session with an entry to move.
+pub(crate) struct Mobility<'a> {
+    relay: &'a SessionRelay,
+    phase: watch::Receiver<Phase>,
+    transactions_until_leader_check: u32,
+    /// A stop does not move the session before this time.
+    retry_at: Instant,
+    failed_moves: usize,
+}
+
+impl<'a> Mobility<'a> {
+    pub fn new(listener: &'a SqlListener, origin: Origin) -> Self {
+        Mobility {
+            relay: &listener.relay,
+            phase: listener.watch_phase(),
+            transactions_until_leader_check: if origin == Origin::Proxy { 0 } else { TRANSACTIONS_PER_LEADER_CHECK },
+            retry_at: Instant::now(),
+            failed_moves: 0,
+        }
+    }
+
+    /// Returns whether the session is to move now that a transaction has ended. Does not wait, so that a busy session
+    /// is served while idle ones take their turns.
+    pub fn occasion(&mut self, session: &Session) -> Option<Occasion<'a>> {
+        let relay = self.relay;
+        if *self.phase.borrow() != Phase::Serving {
+            let turn = relay.departures.try_acquire().ok().filter(|_| Instant::now() >= self.retry_at)?;
+            return Some(Occasion::Stop { _turn: Some(turn) });
+        }
+
+        if self.transactions_until_leader_check > 0 {
+            self.transactions_until_leader_check -= 1;
+            return None;
+        }
+        self.transactions_until_leader_check = TRANSACTIONS_PER_LEADER_CHECK;
+        session.asks_for_relay().then_some(Occasion::LeaderCheck)
+    }
+
+    /// Waits until an idle session is to move. Cancel-safe.
+    pub async fn next_occasion(&mut self) -> Occasion<'a> {
+        let relay = self.relay;
+        // The sender lives as long as the listener.
+        let _ = self.phase.wait_for(|phase| *phase != Phase::Serving).await;
+        SystemClock.sleep(self.retry_at.saturating_duration_since(Instant::now())).await;
+        Occasion::Stop { _turn: relay.departures.acquire().await.ok() }
+    }
+
+    /// Tries to move a session that rests outside of a transaction. If it has moved, the caller must call
+    /// [`Session::finish_migration`], and handle no further message.
+    ///
+    /// Fails with a fatal error if the session can neither move nor stay: with 57P01 in [`Phase::Draining`] and later.
+    pub async fn try_move<S: AsyncRead + AsyncWrite + Unpin>(
+        &mut self,
+        occasion: Occasion<'_>,
+        session: &mut Session,
+        wire: &mut MessageStream<S>,
+    ) -> SqlResult<bool> {
+        let Err(reason) = self.move_session(&occasion, session, wire).await? else { return Ok(true) };
+        if *self.phase.borrow() >= Phase::Draining {
+            return Err(SqlError::terminated().with_detail(reason));
+        }
+
+        self.retry_at = Instant::now() + RETRY_PAUSE;
+        Ok(false)
+    }
+
+    /// Moves the session, or returns a sentence that says why it stays.
+    async fn move_session<S: AsyncRead + AsyncWrite + Unpin>(
+        &mut self,
+        occasion: &Occasion<'_>,
+        session: &mut Session,
+        wire: &mut MessageStream<S>,
+    ) -> SqlResult<Result<(), String>> {
+        session.cancel_token().check_terminated()?;
+        if let Some(obstacle) = session.migration_obstacle() {
+            return Ok(Err(obstacle.to_string()));
+        }
+        let relay = self.relay;
+        let stays = |cause: &str| -> SqlResult<Result<(), String>> {
+            Ok(Err(format!("The session cannot move to another node, because {cause}.")))
+        };
+        let Some(network) = relay.network.get() else { return stays("there is none") };
+        let Some(address) = self.choose_host(network, occasion, session.backend().database.id).await else {
+            return stays("none takes sessions");
+        };
+        if wire.is_inside_long_message() {
+            return stays("a long message of its client is arriving");
+        }
+
+        let state = match session.begin_migration().await {
+            Ok(state) => state.encode_to_vec(),
+            Err(obstacle) => return Ok(Err(obstacle.to_string())),
+        };
+        let is_optional = matches!(occasion, Occasion::LeaderCheck);
+        let outcome = timeout(MOVE_TIMEOUT, transfer(network, &address, is_optional, &state, wire)).await;
+        let Err(error) = outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) else {
+            // The copy has not heard of a `pg_terminate_backend` during the move.
+            session.cancel_token().check_terminated()?;
+            Signal::Switch.encode(wire.say().0);
+            relay.moves_total.fetch_add(1, Ordering::Relaxed);
+            return Ok(Ok(()));
+        };
+
+        tracing::debug!(address, %error, "a session has not moved");
+        relay.failed_moves_total.fetch_add(1, Ordering::Relaxed);
+        self.failed_moves += 1;
+        Signal::Stay.encode(wire.say().0);
+        session.cancel_migration().await?;
+        stays(&format!("the last attempt has failed: {error}"))
+    }
+
+    /// Returns the gRPC address of the node to which the session is to go.
+    async fn choose_host(&self, network: &Network, occasion: &Occasion<'_>, database: u32) -> Option<String> {
+        if matches!(occasion, Occasion::LeaderCheck) {
+            return timeout(HANDOVER_TIMEOUT, network.peers.find_leader(database)).await.ok()?.ok()?;
+        }
+
+        network.hosts.set_members(network.peers.other_members());
+        let ready = network.hosts.ready_members().await;
+        // The node with the fewest sessions may be one that refuses this session.
+        let host = ready.get(self.failed_moves.checked_rem(ready.len())?)?;
+        host.expect_session();
+        Some(host.address.clone())
+    }
+}
+
+/// Performs the steps before the decision. If it fails or is dropped, `wire` still has all of the client's bytes.
+async fn transfer<S: AsyncRead + AsyncWrite + Unpin>(
+    network: &Network,
+    address: &str,
+    is_optional: bool,
+    state: &[u8],
+    wire: &mut MessageStream<S>,
+) -> io::Result<()> {
+    // The client need not wait for the move to get the results of its last transaction.
+    wire.flush().await.map_err(io::Error::other)?;
+
+    let (mut new_host, _) = network.hosts.call(address, Request::Transfer(is_optional)).await?;
+    messages::send_bulk(&mut new_host, state).await?;
+    messages::receive_grant(&mut new_host).await?;
+    let ticket: Vec<u8> = messages::receive(&mut new_host).await?;
+    let ticket = Ticket::try_from(ticket).map_err(|_| io::Error::other("the ticket is malformed"))?;
+
+    Signal::Move(ticket, address.to_owned()).encode(wire.say().0);
+    wire.flush().await.map_err(io::Error::other)?;
+    let sent_bytes: u64 = messages::receive(&mut new_host).await?;
+
+    let unread_input = wire.read_ahead(sent_bytes, UNREAD_BYTES_MAX).await?;
+    messages::send_bulk(&mut new_host, unread_input).await?;
+    Ok(messages::receive_grant(&mut new_host).await?)
+}
