@@ -31,8 +31,10 @@ pub fn exposition(server: &Server) -> String {
 }
 
 /// Renders the metrics of `flaredb proxy`.
-pub(crate) fn proxy_exposition(proxy: &sql_port::proxy::Proxy) -> String {
+pub(crate) fn proxy_exposition(proxy: &sql_port::proxy::Proxy, expiries: &[Expiry]) -> String {
     let scrape = ScrapeRegistry::default();
+    add_certificate_metrics(&scrape, expiries);
+
     let counters = &proxy.counters;
     scrape.gauge("proxy_sessions", "Clients of the proxy.", proxy.hosts.open_sessions() as u64);
     scrape.counter("proxy_connections_total", "Connections that were accepted.", load(&counters.connections));

@@ -243,7 +243,7 @@ impl Server {
             tasks: tasks.clone(),
             advertise: settings.advertise.clone(),
             has_tls: tls.is_some(),
-            certificates: Certificates::new(tls.clone(), sql_listener.config().tls.clone()),
+            certificates: Certificates::of_node(tls.clone(), sql_listener.config().tls.clone()),
             data_dir: settings.data_dir.clone(),
             memory_limit_bytes: settings.memory.bytes(),
             cpus: settings.placement.cpus,
@@ -315,7 +315,7 @@ impl Server {
 
     /// The certificates that the node presents on its ports.
     pub fn certificates(&self) -> Certificates {
-        Certificates::new(self.tls.clone(), self.sql_listener.config().tls.clone())
+        Certificates::of_node(self.tls.clone(), self.sql_listener.config().tls.clone())
     }
 
     fn serve_sql_port(&self, port: TcpListener) {

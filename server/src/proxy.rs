@@ -26,7 +26,11 @@ use platform::{
     channels::Channels,
     clock::{SystemClock, Tasks},
     proxy_protocol::{self, Balancers, IpNet},
-    tls::{Tls, TlsFiles, certificate::CertificateRole},
+    tls::{
+        Tls, TlsFiles,
+        certificate::CertificateRole,
+        expiry::{self, Certificates},
+    },
 };
 use sql_port::{
     Phase,
@@ -125,10 +129,11 @@ pub struct ProxyServer {
     pub sql_address: SocketAddr,
     /// The address of the HTTP port.
     pub http_address: SocketAddr,
+    /// The certificates that it presents to clients and nodes.
+    pub certificates: Certificates,
     options: ProxyOptions,
     proxy: Arc<Proxy>,
     own_tls: Option<Arc<Tls>>,
-    client_tls: Option<Arc<Tls>>,
     is_stopping: AtomicBool,
     tasks: Tasks,
 }
@@ -161,9 +166,9 @@ impl ProxyServer {
             sql_address: sql_port.local_addr()?,
             http_address: http_port.local_addr()?,
             proxy: Proxy::new(config, Arc::new(Channels::new(own_tls.clone())), tasks.clone()),
+            certificates: Certificates::of_proxy(own_tls.clone(), client_tls),
             options,
             own_tls,
-            client_tls,
             is_stopping: AtomicBool::new(false),
             tasks,
         });
@@ -171,6 +176,8 @@ impl ProxyServer {
         server.tasks.spawn_vital("SQL port", Arc::clone(&server.proxy).serve(sql_port));
         server.tasks.spawn_vital("HTTP port", Arc::clone(&server).serve_http(http_port));
         server.tasks.spawn_vital("search for nodes", Arc::clone(&server.proxy).follow_cluster());
+        let certificates = server.certificates.clone();
+        server.tasks.spawn_restartable(expiry::TASK_NAME, move || certificates.clone().watch());
         Ok(server)
     }
 
@@ -187,13 +194,6 @@ impl ProxyServer {
     pub async fn wait_until_ready(&self) {
         while self.proxy.readiness().is_err() {
             SystemClock.sleep(READY_PAUSE).await;
-        }
-    }
-
-    /// Reads the certificates again.
-    pub fn reload_certificates(&self) {
-        for tls in self.own_tls.iter().chain(&self.client_tls) {
-            tls.reload();
         }
     }
 
@@ -223,7 +223,7 @@ async fn get_readiness(State(server): State<Arc<ProxyServer>>) -> (StatusCode, S
         return (StatusCode::SERVICE_UNAVAILABLE, "draining: this proxy is about to stop\n".to_owned());
     }
     match server.proxy.readiness() {
-        Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
+        Ok(()) => (StatusCode::OK, format!("ok\n{}", server.certificates.readiness_notes())),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
@@ -234,6 +234,6 @@ async fn get_metrics(State(server): State<Arc<ProxyServer>>, Extension(peer): Ex
         let refusal = "permission denied (42501): use HTTPS with a certificate of the cluster\n";
         return (StatusCode::FORBIDDEN, refusal).into_response();
     }
-    let text = metrics::proxy_exposition(&server.proxy);
+    let text = metrics::proxy_exposition(&server.proxy, &server.certificates.expiries());
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }

@@ -63,7 +63,7 @@ def check_proxy_protocol(checks, cluster, haproxy):
         checks.holds(f"{name} from HAProxy's address gets 08P01", b"C08P01" in answer and b"PROXY protocol" in answer)
 
     answer = answer_to(cluster.sql[0], "127.0.0.1", b"PROXY TCP4 127.0.0.9 127.0.0.1 1000 5433\r\n" + STARTUP)
-    checks.holds("a header from another address is refused", b"C08P01" in answer, answer)
+    checks.holds("a header from another address is refused", b"C08P01" in answer and b"must be listed" in answer)
 
 
 def check_cancel(checks, cluster, haproxy):

@@ -28,7 +28,7 @@ impl Hangups {
     }
 }
 
-/// What SIGHUP reads again in any process that serves clients.
+/// What SIGHUP changes in a node's process, beside its [`Server`].
 pub struct Reloadable {
     /// The running logs.
     pub logs: Logs,
@@ -37,8 +37,8 @@ pub struct Reloadable {
 }
 
 impl Reloadable {
-    /// Reads the config file again, and reopens the audit log.
-    pub fn reload(&self) {
+    /// Reads the config file, the certificates and the token for the metrics again, and reopens the audit log.
+    pub fn reload(&self, server: &Server) {
         if let Some(file) = &self.config_file
             && let Err(error) = self.apply(file)
         {
@@ -49,11 +49,7 @@ impl Reloadable {
         if let Err(error) = self.logs.reopen_audit_log() {
             tracing::error!(error = format!("{error:#}"), "the audit log stays in the file that it had");
         }
-    }
 
-    /// Like [`Reloadable::reload`], and reads the certificates and the token of a node again.
-    pub fn reload_node(&self, server: &Server) {
-        self.reload();
         server.certificates().reload();
         if let Protection::Secret(secret, _) = &server.protection
             && let Err(error) = secret.reload_metrics_token()

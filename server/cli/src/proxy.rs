@@ -45,7 +45,7 @@ async fn run_proxy(options: ProxyOptions) -> anyhow::Result<()> {
     };
     tokio::select! {
         () = announce => {}
-        () = hangups.on_each::<()>(|| server.reload_certificates()) => {}
+        () = hangups.on_each::<()>(|| server.certificates.reload()) => {}
         () = signals.asked() => {}
     }
 

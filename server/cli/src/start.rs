@@ -80,7 +80,7 @@ async fn run_node(settings: NodeSettings, reloadable: Reloadable) -> anyhow::Res
     let server = Server::open(settings).await?;
     tokio::select! {
         outcome = serve_and_stop(&server, &mut signals) => outcome,
-        outcome = hangups.on_each(|| reloadable.reload_node(&server)) => outcome,
+        outcome = hangups.on_each(|| reloadable.reload(&server)) => outcome,
     }
 }
 

@@ -112,6 +112,9 @@ pub enum BadStartup {
     /// The length is invalid for the packet's kind.
     #[error("invalid length of startup packet")]
     Length,
+    /// The packet begins like a header of the PROXY protocol, where none is expected.
+    #[error("unexpected PROXY protocol header: a load balancer's address must be listed in --proxy-protocol-from")]
+    ProxyHeader,
     /// The major protocol version is not 3.
     #[error("unsupported frontend protocol {0}.{1}: server supports 3.0 to 3.{newest}", newest = NEWEST.version_number().1)]
     Version(u16, u16),
@@ -240,6 +243,11 @@ pub fn begins_with_execute(buffer: &[u8], portal: &str) -> Option<bool> {
 /// SSLRequest, a GSSENCRequest, a CancelRequest or a StartupMessage.
 pub fn opening(buffer: &mut BytesMut) -> Result<Option<PgWireFrontendMessage>, BadStartup> {
     let Some(length) = buffer.get(..4) else { return Ok(None) };
+    // Versions 1 and 2 of that protocol begin so. Neither is a valid length.
+    if matches!(length, b"PROX" | b"\r\n\r\n") {
+        return Err(BadStartup::ProxyHeader);
+    }
+
     let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
     if !PACKET_BYTES.contains(&length) {
         return Err(BadStartup::Length);

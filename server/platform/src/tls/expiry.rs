@@ -33,19 +33,22 @@ const WATCH_PAUSE: Duration = Duration::from_secs(5);
 /// What a certificate is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CertificateKind {
-    /// The certificate in `--certs-dir`.
+    /// A node's certificate in `--certs-dir`.
     Node,
+    /// A proxy's certificate in `--certs-dir`.
+    Proxy,
     /// The SQL port's own certificate, if it has one.
     Sql,
-    /// The certificate in `ca.crt` that has signed the node's.
+    /// The certificate in `ca.crt` that has signed the node's or the proxy's.
     Ca,
 }
 
 impl CertificateKind {
-    /// The name in metrics and in the console.
+    /// The name in metrics.
     pub fn name(self) -> &'static str {
         match self {
             CertificateKind::Node => "node",
+            CertificateKind::Proxy => "proxy",
             CertificateKind::Sql => "sql",
             CertificateKind::Ca => "ca",
         }
@@ -54,6 +57,7 @@ impl CertificateKind {
     fn advice(self) -> &'static str {
         match self {
             CertificateKind::Node => "renew it, as with `flaredb cert create-node --overwrite`; no restart is needed",
+            CertificateKind::Proxy => "renew it, as with `flaredb cert create-proxy --overwrite`; no restart is needed",
             CertificateKind::Sql => "replace the files of --sql-tls-cert and --sql-tls-key; no restart is needed",
             CertificateKind::Ca => "append a new CA to every ca.crt, and then renew all certificates with it",
         }
@@ -64,6 +68,7 @@ impl fmt::Display for CertificateKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             CertificateKind::Node => "the node's certificate",
+            CertificateKind::Proxy => "the proxy's certificate",
             CertificateKind::Sql => "the SQL port's certificate",
             CertificateKind::Ca => "the CA's certificate",
         })
@@ -150,23 +155,30 @@ impl fmt::Display for Expiry {
 }
 
 /// The certificates that a process presents.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Certificates {
-    node: Option<Arc<Tls>>,
-    /// `None` if the SQL port shares `node`.
+    /// The certificate of `--certs-dir`.
+    own: Option<Arc<Tls>>,
+    own_kind: CertificateKind,
+    /// `None` if the SQL port shares `own`.
     sql: Option<Arc<Tls>>,
 }
 
 impl Certificates {
-    /// Collects the certificate of `--certs-dir` and that of the SQL port, which may be the same.
-    pub fn new(node: Option<Arc<Tls>>, sql: Option<Arc<Tls>>) -> Certificates {
-        let sql = sql.filter(|sql| node.as_ref().is_none_or(|node| !Arc::ptr_eq(node, sql)));
-        Certificates { node, sql }
+    /// Collects a node's certificate of `--certs-dir` and that of its SQL port, which may be the same.
+    pub fn of_node(own: Option<Arc<Tls>>, sql: Option<Arc<Tls>>) -> Certificates {
+        let sql = sql.filter(|sql| own.as_ref().is_none_or(|own| !Arc::ptr_eq(own, sql)));
+        Certificates { own, own_kind: CertificateKind::Node, sql }
+    }
+
+    /// Collects those of a proxy.
+    pub fn of_proxy(own: Option<Arc<Tls>>, sql: Option<Arc<Tls>>) -> Certificates {
+        Certificates { own_kind: CertificateKind::Proxy, ..Certificates::of_node(own, sql) }
     }
 
     /// Reads all files again. A certificate whose files are broken stays as it was.
     pub fn reload(&self) {
-        for tls in self.node.iter().chain(&self.sql) {
+        for tls in self.own.iter().chain(&self.sql) {
             tls.reload();
         }
     }
@@ -182,11 +194,11 @@ impl Certificates {
         };
 
         let mut expiries = Vec::new();
-        for (kind, tls) in [(CertificateKind::Node, &self.node), (CertificateKind::Sql, &self.sql)] {
+        for (kind, tls) in [(self.own_kind, &self.own), (CertificateKind::Sql, &self.sql)] {
             let Some(tls) = tls else { continue };
             let loaded = tls.current();
             expiries.extend(loaded.validity.map(|validity| expiry(kind, &tls.files.certificate, validity)));
-            if kind == CertificateKind::Node
+            if kind == self.own_kind
                 && let (Some(file), Some(validity)) = (&tls.files.ca, loaded.issuer_validity)
             {
                 expiries.push(expiry(CertificateKind::Ca, file, validity));
@@ -297,7 +309,7 @@ mod tests {
 
         renew_with(&old);
         let tls = Tls::open(files.clone()).unwrap();
-        let certificates = Certificates::new(Some(tls.clone()), Some(tls));
+        let certificates = Certificates::of_node(Some(tls.clone()), Some(tls));
         let states = || Vec::from_iter(certificates.expiries().iter().map(|expiry| (expiry.kind, expiry.urgency)));
         assert_eq!(states(), [(CertificateKind::Node, Urgency::Valid), (CertificateKind::Ca, Urgency::Expiring)]);
 

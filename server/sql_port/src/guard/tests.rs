@@ -118,6 +118,8 @@ fn wrong_packets_say_why() {
     assert_eq!(refused(&[&80_877_102u32.to_be_bytes()[..], b"\0\0\0\x07"].concat()), BadStartup::Length);
     let cut = |bytes: &[u8]| opening(&mut BytesMut::from(bytes)).map(|packet| packet.is_some());
     assert_eq!(cut(b"GET / HTTP/1.1\r\n"), Err(BadStartup::Length));
+    assert_eq!(cut(b"PROXY UNKNOWN\r\n"), Err(BadStartup::ProxyHeader));
+    assert_eq!(cut(b"\r\n\r\n\0\r\nQUIT\n"), Err(BadStartup::ProxyHeader));
     assert_eq!(cut(b"\0\0\0\x07"), Err(BadStartup::Length));
     assert_eq!(cut(b"\0\0\0\x08\0"), Ok(false));
 }
