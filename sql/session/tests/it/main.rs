@@ -18,6 +18,7 @@ mod liveness;
 mod loads;
 mod lost_locks;
 mod migration;
+mod migration_between_nodes;
 mod object_oids;
 mod oids;
 mod planning;

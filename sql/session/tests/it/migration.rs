@@ -4,7 +4,6 @@ use std::{fs, path::Path, sync::Arc};
 
 use bytes::BytesMut;
 use catalog::error::SqlResult;
-use gateway::config::Startup;
 use prost::Message;
 use session::{LocalSession, MigratableSession, MigrationObstacle, SqlNode, Step};
 
@@ -13,7 +12,7 @@ use super::support::{connect, local, node, on_a_server_thread, rows};
 /// The scripts of `tests/slt` that run unless `FLAREDB_TEST_ALL_SCRIPTS` is set.
 const DEFAULT_SCRIPTS: [&str; 4] = ["locale_settings.slt", "pg_sequences.slt", "pg_zones.slt", "planner_settings.slt"];
 
-/// A statement with one of these words shows the session's process id, its age or its counters, which do not move.
+/// A statement with one of these words shows a process id, a time or counters, which differ between clusters or nodes.
 const WORDS_OF_A_PROCESS: [&str; 5] = ["pg_backend_pid", "pg_stat", "pg_locks", "pg_temp", "temp_schema"];
 
 /// Changes each part of the state, and reads it back. One statement a line.
@@ -74,18 +73,24 @@ async fn responses(session: &mut LocalSession, sql: &str) -> SqlResult<Vec<Strin
     Ok(responses)
 }
 
-/// Replaces `session` by a new one with its state. Returns false if it cannot move.
-async fn migrate(session: &mut LocalSession, node: &Arc<SqlNode>) -> bool {
-    let Ok(state) = session.migratable() else { return false };
+/// Replaces `session` by a copy on the same node, and returns whether it has moved. The old copy must end first, so one
+/// with advisory locks stays.
+async fn migrate(mut session: LocalSession, node: &Arc<SqlNode>) -> (LocalSession, bool) {
+    if session.backend().advisory().holds_any() {
+        return (session, false);
+    }
+    let Ok(state) = session.begin_migration().await else { return (session, false) };
     let bytes = state.encode_to_vec();
     assert_eq!(bytes.len(), state.encoded_len());
+    session.finish_migration().await;
 
-    let mut new_session = connect(node);
     let decoded = MigratableSession::decode(&bytes[..]).expect("the state decodes");
-    new_session.restore(decoded).await.expect("the state is restored");
-    assert_eq!(new_session.migratable(), Ok(state));
-    std::mem::replace(session, new_session).close().await;
-    true
+    let mut copy = LocalSession::accept_migration(node, decoded).await.expect("the state is restored");
+    copy.confirm_migration().await.expect("the copy goes on");
+
+    assert_eq!(copy.begin_migration().await, Ok(state));
+    copy.cancel_migration().await.expect("the copy goes on");
+    (copy, true)
 }
 
 /// Runs a script on a new cluster. Returns the output of each statement, and how often the session has moved.
@@ -100,8 +105,10 @@ async fn run(statements: &[String], migrates: bool) -> (Vec<String>, usize) {
         let outcome = responses(&mut session, sql).await.map_err(|error| error.sqlstate.0);
         let notices = Vec::from_iter(session.take_notices().iter().map(|notice| notice.sqlstate.0));
         outputs.push(format!("{outcome:?} {notices:?}"));
-        if migrates && migrate(&mut session, &node).await {
-            moves += 1;
+        if migrates {
+            let has_moved;
+            (session, has_moved) = migrate(session, &node).await;
+            moves += usize::from(has_moved);
         }
     }
     (outputs, moves)
@@ -169,33 +176,20 @@ async fn what_cannot_move_is_named() {
         ("BEGIN", MigrationObstacle::OpenTransaction, Some("COMMIT")),
         ("CREATE TEMP TABLE t (n int)", MigrationObstacle::TemporaryObjects, Some("DISCARD TEMP")),
         ("DECLARE c CURSOR WITH HOLD FOR SELECT 1", MigrationObstacle::HeldCursor, Some("CLOSE c")),
-        ("SELECT pg_advisory_lock(1)", MigrationObstacle::AdvisoryLock, Some("SELECT pg_advisory_unlock(1)")),
+        ("SELECT set_config('a.b', repeat('x', 17 << 20), false)", MigrationObstacle::TooLarge, Some("RESET a.b")),
         ("SELECT setseed(0.5)", MigrationObstacle::RandomSeed, None),
     ] {
         let mut session = connect(&node);
         rows(&mut session, sql).await.expect(sql);
-        assert_eq!(session.migratable().err(), Some(obstacle), "{sql}");
+        assert_eq!(session.begin_migration().await.err(), Some(obstacle), "{sql}");
 
         if let Some(remedy) = remedy {
             rows(&mut session, remedy).await.expect(remedy);
-            assert_eq!(session.migratable().err(), None, "{remedy}");
+            assert_eq!(session.begin_migration().await.err(), None, "{remedy}");
         }
     }
 
     let mut session = connect(&node);
     session.simple("SELECT 1").await.expect("the query is accepted");
-    assert_eq!(session.migratable().err(), Some(MigrationObstacle::RunningRequest));
-}
-
-#[tokio::test]
-async fn a_state_does_not_move_to_another_login() {
-    let local = local();
-    let node = node(&local).await;
-    let mut superuser = connect(&node);
-    rows(&mut superuser, "CREATE ROLE clerk LOGIN").await.expect("the role is created");
-
-    let startup = Startup { user: "clerk".into(), database: "postgres".into(), ..Startup::default() };
-    let mut clerk = node.connect_local(startup).expect("the session is let in");
-    let outcome = clerk.restore(superuser.migratable().expect("the session is idle")).await;
-    assert_eq!(outcome.map_err(|error| error.sqlstate.0), Err("28000"));
+    assert_eq!(session.begin_migration().await.err(), Some(MigrationObstacle::RunningRequest));
 }
