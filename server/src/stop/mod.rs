@@ -107,7 +107,14 @@ pub async fn run(server: &Server, cause: Cause, second_signal: impl Future<Outpu
         .await;
         end_transactions(server).await;
         unless(prompt.as_mut(), quorum.wait()).await;
+        // PD may move with the leaders, and must hear of the release afterwards. But it shuts a removed store out.
+        if cause == Cause::Removal {
+            release_catalog_lease(server).await;
+        }
         move_leaders(server).await;
+        if cause != Cause::Removal {
+            release_catalog_lease(server).await;
+        }
 
         // PD removes the store when it has heard that the leaders' phase has begun. That makes the stop prompt.
         let last_wait = if cause == Cause::Removal { REMOVAL_TIME } else { FORWARDING_TIME };
@@ -214,6 +221,14 @@ async fn wait_for_other_nodes(node: &Node) {
         && gateways.iter().flat_map(|(_, gateway)| &gateway.sessions).any(is_at_work)
     {
         SystemClock.sleep(CLUSTER_POLL).await;
+    }
+}
+
+/// Spares the schema changes of the other nodes the wait for this one's catalog lease.
+async fn release_catalog_lease(server: &Server) {
+    let do_others_go_on = server.node.has_peers() && !is_cluster_stopping(&server.node);
+    if do_others_go_on && let Some(gateway) = server.sql_listener.gateway() {
+        gateway.release_catalog_lease().await;
     }
 }
 
