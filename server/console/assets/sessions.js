@@ -6,14 +6,12 @@ import { badge, button, card, empty, fill, format, h, storeName, table } from ".
 const POLL_MS = 2000;
 /** Longer chains of waits are not indented further. */
 const INDENT_MAX = 6;
-/** A process id has its store's id, modulo 1,024, above its lowest 21 bits. See `NUMBER_BITS` in backend.rs. */
-const [PID_STORE_SHIFT, PID_STORES] = [21, 1024];
 
 const age = (seconds) => (seconds == null ? "" : format.seconds(seconds));
 
 /** The node that runs a session, by its store and its SQL address. */
-function node({ pid }) {
-  const stores = state.snapshot?.stores.filter((store) => store.id % PID_STORES === pid >> PID_STORE_SHIFT) ?? [];
+function node({ store_id }) {
+  const stores = state.snapshot?.stores.filter((store) => store.id === store_id) ?? [];
   return stores.map((store) => [storeName(store.id), h(".muted", store.sql_address)]);
 }
 

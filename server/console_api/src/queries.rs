@@ -24,9 +24,10 @@ const PLANNED_COMMANDS: [&str; 8] = ["select", "insert", "update", "delete", "me
 /// The query for the list of sessions. Those that wait for a lock come first, then those in a transaction, so that the
 /// row limit only cuts off idle sessions.
 const SESSIONS: &str = "\
-    SELECT pid, usename, datname, application_name, client_addr, state, wait_event_type, wait_event, left(query, 1024) AS query, \
+    SELECT pid, store_id, usename, datname, application_name, client_addr, state, wait_event_type, wait_event, \
+      left(query, 1024) AS query, \
       extract(epoch FROM now() - xact_start) AS transaction_seconds, extract(epoch FROM now() - query_start) AS statement_seconds \
-    FROM pg_stat_activity WHERE pid <> pg_backend_pid() \
+    FROM pg_stat_activity LEFT JOIN flaredb.sessions USING (pid) WHERE pid <> pg_backend_pid() \
     ORDER BY wait_event_type IS DISTINCT FROM 'Lock', xact_start NULLS LAST, pid";
 
 /// The query that lists lock waits, with the process ids of the blockers. It looks up each blocking transaction's pid

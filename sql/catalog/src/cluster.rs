@@ -62,6 +62,8 @@ pub enum View {
     PausedJobs,
     /// `flaredb.shortcuts`: the switches and counters of each node's shortcuts.
     Shortcuts,
+    /// `flaredb.sessions`: the node on which each session runs.
+    Sessions,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -84,7 +86,7 @@ pub enum View {
 
 impl View {
     /// The views of the schema `flaredb`, with their names.
-    pub const OWN: [(&str, View); 20] = [
+    pub const OWN: [(&str, View); 21] = [
         ("regions", View::Regions),
         ("region_peers", View::RegionPeers),
         ("placement", View::Placement),
@@ -105,6 +107,7 @@ impl View {
         ("backups", View::Backups),
         ("paused_jobs", View::PausedJobs),
         ("shortcuts", View::Shortcuts),
+        ("sessions", View::Sessions),
     ];
 
     /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
@@ -181,6 +184,7 @@ impl View {
             View::Shortcuts => {
                 &[("store_id", Int8), ("name", Text), ("is_enabled", Bool), ("tries", Int8), ("fallbacks", Int8)]
             }
+            View::Sessions => &[("pid", Int4), ("store_id", Int8)],
             View::Backups => BACKUPS,
             View::PausedJobs => &[("database", Text), ("cause", Text), ("resume_with", Text)],
             View::NamespaceGrants => {

@@ -8,7 +8,8 @@
 //!   flaredb.stores         one row per store
 //!   flaredb.operators      PD's running and recently finished scheduling actions on regions, such as splits
 //!   flaredb.locks          one row per held or awaited row lock
-//!   flaredb.transactions   a row for each transaction that a session of any node has open (pg_stat_activity has the sessions)
+//!   flaredb.transactions   a row for each transaction that a session of any node has open
+//!   flaredb.sessions       a row for each session of pg_stat_activity, with the store on whose node it runs
 //!   flaredb.statements     a row for each kind of statement that has run, while some database has pg_stat_statements
 //!   flaredb.statement_plans    a row for each recent plan of such a statement
 //!   flaredb.stashed_advice     a row for each entry of an advice stash, and one for each empty stash

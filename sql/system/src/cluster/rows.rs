@@ -102,6 +102,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::Usage => super::usage::add_usage_rows(&mut rows, client, catalog).await?,
         View::Tasks => super::tasks::add_task_rows(&mut rows, client, catalog).await?,
         View::Shortcuts => add_shortcut_rows(&mut rows, client).await?,
+        View::Sessions => sessions::add_host_rows(&mut rows, client.gateways().await?),
         View::Jobs => super::jobs::add_job_rows(&mut rows, client, catalog).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
@@ -198,10 +199,7 @@ async fn add_session_rows(
         uses.extend(gateway.uses);
     }
     let owners = LockOwners::from_sessions(&sessions);
-
-    // A session that moves is listed by two nodes for a moment. Only the copy that goes on changes its state.
-    sessions.sort_by_key(|(_, session)| (session.pid, std::cmp::Reverse(session.state_changed_us)));
-    sessions.dedup_by_key(|(_, session)| session.pid);
+    sessions::remove_copies(&mut sessions);
 
     match view {
         View::Locks => {

@@ -1,6 +1,7 @@
-//! The rows of `pg_stat_activity`, the progress views and `flaredb.transactions`, for the sessions of all nodes.
+//! The rows of `pg_stat_activity`, the progress views, `flaredb.sessions` and `flaredb.transactions`, for all nodes.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
 };
@@ -13,7 +14,7 @@ use catalog::{
 };
 use proto::{
     StoreId, Timestamp,
-    wire::{AdmissionWait, Progress, RowLockStatus, SessionState, SessionStatus},
+    wire::{AdmissionWait, GatewayResponse, Progress, RowLockStatus, SessionState, SessionStatus},
 };
 use table::codec::Xmin;
 
@@ -48,6 +49,26 @@ impl LockOwners {
     /// Like [`LockOwners::pid`], for the oid of that session's database.
     pub(super) fn database_of_txn(&self, transaction: u64) -> Datum {
         self.pids.get(&transaction).and_then(|pid| self.databases.get(pid)).map_or(Datum::Null, |id| Datum::Oid(*id))
+    }
+}
+
+/// Keeps one entry for each session. One that moves is listed by two nodes for a moment, and only the copy that goes on
+/// changes its state.
+pub(super) fn remove_copies(sessions: &mut Vec<(StoreId, SessionStatus)>) {
+    sessions.sort_by_key(|(_, session)| (session.pid, Reverse(session.state_changed_us)));
+    sessions.dedup_by_key(|(_, session)| session.pid);
+}
+
+/// Adds the rows of `flaredb.sessions`.
+pub(super) fn add_host_rows(rows: &mut SystemTable, gateways: Vec<(StoreId, GatewayResponse)>) {
+    let mut sessions = Vec::new();
+    for (store, gateway) in gateways {
+        sessions.extend(gateway.sessions.into_iter().map(|session| (store, session)));
+    }
+
+    remove_copies(&mut sessions);
+    for (store, session) in sessions {
+        rows.push(&[("pid", int4(session.pid as i32)), ("store_id", int_datum(store.0))]);
     }
 }
 

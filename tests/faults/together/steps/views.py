@@ -14,6 +14,7 @@ VIEWS = {
     "placement": "bool_or(replicas = 3)",
     "region_peers": "count(DISTINCT store_id) = 3",
     "regions": "count(*) = count(leader_store)",
+    "sessions": "count(*) = count(DISTINCT pid) AND bool_or(pid = pg_backend_pid())",
     "shortcuts": "count(DISTINCT store_id) = 3 AND sum(tries) > 0",
     "standby": "count(*) = 0",
     "stashed_advice": "count(*) = count(stash_name)",

@@ -42,8 +42,8 @@ impl Demo {
 
     /// Returns the number of the workload's sessions, and of the nodes that run them.
     async fn terminals(&self) -> anyhow::Result<(i64, i64)> {
-        // A process id has its store's id above its lowest 21 bits.
-        const TERMINALS: &str = "SELECT count(*), count(DISTINCT pid >> 21) FROM pg_stat_activity \
+        const TERMINALS: &str = "SELECT count(*), count(DISTINCT store_id) \
+                                 FROM pg_stat_activity JOIN flaredb.sessions USING (pid) \
                                  WHERE application_name = 'flaredb workload'";
         let client = connect(&format!("postgresql://postgres@{}", self.at(0))).await?;
         let row = client.query_one(TERMINALS, &[]).await?;

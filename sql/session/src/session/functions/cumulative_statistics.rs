@@ -181,8 +181,10 @@ impl StatisticsFunctions<'_> {
 
         let client = self.gateway.client().clone();
         let mut sessions = BTreeMap::new();
-        for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
-            *sessions.entry(session.database_id).or_default() += 1;
+        // A session that moves is listed by two nodes for a moment.
+        let listed = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+        for database in BTreeMap::from_iter(listed.map(|session| (session.pid, session.database_id))).into_values() {
+            *sessions.entry(database).or_default() += 1;
         }
 
         let counters = Totals::fetch(&client, SHARED_SCOPE, Vec::new()).await?;
