@@ -35,6 +35,9 @@ test_each_path! { in "pd/testscripts/scheduler" as scheduler => |path: &std::pat
 test_each_path! { in "pd/testscripts/groups" as groups => |path: &std::path::Path| {
     run(&mut plans::PlanScript::default(), path)
 } }
+test_each_path! { in "pd/testscripts/stops" as stops => |path: &std::path::Path| {
+    run(&mut plans::PlanScript::default(), path)
+} }
 
 fn run(script: &mut impl Runner, path: &std::path::Path) {
     goldenscript::run(script, path).expect("the script runs");

@@ -7,6 +7,7 @@
 //! region ID START..END on=1,2,3 [leader=1] [learners=4] [joint=3:4] [bytes=N] [load=N] [as=PEER] [lags=4] [dead=3] [epoch=C/V]
 //!        [gateway=STORE]                  the region's affinity; 0 if several gateways share it
 //!        [writes=N]                       its writes a second; `load` is its reads
+//!        [committed=N] [matched=N]        its commit index, and the entries that a lagging peer has
 //!        [append=KEY]                     a bulk load appends to the region, and has reached this key
 //! use TABLE db=N load=N via=1,2,3 [schema=N] [component=N] [relay=yes] [reads=N]
 //!                                         these gateways report the accesses a second in equal parts
@@ -26,12 +27,16 @@
 //! peers                                   prints the stores of each region's voters and learners
 //! spread                                  prints the replica and leader counts of each store
 //! operators | finished | cancel ID | steps STORE
+//! may-stop STORE [reserve=yes] [asked=MS]  whether it may stop, for a question that is so old; the default is 1 s
+//! restart STORE                           PD hears of a new process of the store
+//! end-leases                              ends the stop leases that are due, and prints their stores
 //! by-hand move|transfer|merge|split …     an administrator's request; only its admission is tested here
 //! ```
 //!
 //! The key `t100` is the start of the SQL table with that storage id, and `t100/x` lies inside the table.
 
 mod steady_load;
+mod stops;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -331,9 +336,11 @@ impl PlanScript {
 
         let lags = numbers(args.take_key("lags"))?;
         let dead = numbers(args.take_key("dead"))?;
+        let committed = number(args, "committed")?.unwrap_or(COMMITTED);
+        let lagging_at = number(args, "matched")?.unwrap_or(COMMITTED / 10);
         let progress = peers.iter().filter(|p| leader.is_none_or(|l| l.id != p.id)).map(|p| wire::PeerProgress {
             peer_id: p.id.0,
-            matched: if lags.contains(&p.store.0) { COMMITTED / 10 } else { COMMITTED },
+            matched: if lags.contains(&p.store.0) { lagging_at } else { committed },
             active: !dead.contains(&p.store.0),
             needs_snapshot: false,
         });
@@ -342,8 +349,8 @@ impl PlanScript {
             leader,
             affinity: number(args, "gateway")?.map(|gateway_store| wire::Affinity { gateway_store }),
             term: Term(5),
-            applied_index: COMMITTED,
-            committed_index: COMMITTED,
+            applied_index: committed,
+            committed_index: committed,
             approximate_bytes: number(args, "bytes")?.unwrap_or(0),
             append_key: args.take_key("append").map(|key| key.to_owned().into()),
             progress: progress.collect(),
@@ -575,6 +582,7 @@ impl Runner for PlanScript {
             "run" => self.run_for(args.next_pos().ok_or("seconds")?.parse()?),
             "policy" => self.policy(&mut args)?,
             "no-policies" => self.set_placement_rules(Vec::new())?,
+            "may-stop" | "restart" | "end-leases" => self.run_stop_command(&command.name, &mut args)?,
             "violations" => self.violations(),
             "plan" => self.plans().iter().map(say).collect(),
             "round" => self.round()?,

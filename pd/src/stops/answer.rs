@@ -66,7 +66,7 @@ fn describe(obstacles: &[StopObstacle]) -> String {
         causes.push("a leader does not report".to_owned());
     }
     if causes.is_empty() {
-        causes.push("too few replicas exist yet".to_owned());
+        causes.push("there are too few voters".to_owned());
     }
 
     format!("{noun} {} would have no quorum: {}", ids.join(", "), causes.join("; "))

@@ -85,7 +85,7 @@ pub use functions::{
     compat::pg19,
     domains, extensions, host,
     host::{Host, LISTENING_CHANNEL, NoHost},
-    kernel, operators, overrides, partition_tree, row_locator,
+    kernel, may_stop, operators, overrides, partition_tree, row_locator,
 };
 
 pub use functions::call_scope::{COPY_ROWS, TransitionRows};

@@ -24,6 +24,7 @@ use crate::{
         Cluster, Settings, SystemUnderTest,
         damage::{self, FileDamage},
         nodes::{HASTY_GC, KvOnly, Nodes},
+        planned_stops,
         read_errors::PassingReadErrors,
         stores::Stores,
         twins,
@@ -183,6 +184,10 @@ pub enum Kind {
     /// Branches of a busy SQL database, which must behave like eager copies.
     #[cfg(feature = "sql")]
     Branch,
+    /// The bank workload ([`Kind::Bank`]) on nodes that restart whenever PD says that they may stop.
+    Maintenance,
+    /// [`Kind::Maintenance`] on five nodes, between which PD moves the voters.
+    MaintenanceOfFive,
 }
 
 /// All kinds of runs in this build.
@@ -249,6 +254,8 @@ pub const KINDS: &[Kind] = &[
     Kind::SqlAppendOfFive,
     #[cfg(feature = "sql")]
     Kind::Branch,
+    Kind::Maintenance,
+    Kind::MaintenanceOfFive,
 ];
 
 impl Kind {
@@ -268,6 +275,7 @@ impl Kind {
             Kind::Damage => (damage::OTHER_FAULTS.to_vec(), TORMENT * 2),
             Kind::Clocks => (faults::WRONG_CLOCKS.to_vec(), TORMENT),
             Kind::Twins => (twins::OTHER_FAULTS.to_vec(), TORMENT),
+            Kind::Maintenance | Kind::MaintenanceOfFive => (planned_stops::OTHER_FAULTS.to_vec(), TORMENT * 2),
             Kind::AppendContended => (faults::DELAYS.to_vec(), TORMENT),
             Kind::Rebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
             Kind::FeedRebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT),
@@ -301,7 +309,7 @@ impl Kind {
     /// Returns the number of nodes in the cluster.
     fn node_count(self) -> usize {
         match self {
-            Kind::Rebalance | Kind::FeedRebalance | Kind::LinksOfFive => MOVING_NODES,
+            Kind::Rebalance | Kind::FeedRebalance | Kind::LinksOfFive | Kind::MaintenanceOfFive => MOVING_NODES,
             #[cfg(feature = "sql")]
             Kind::Placement => sql::ZONES.len(),
             #[cfg(feature = "sql")]
@@ -372,6 +380,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         Kind::Sequence => run_scenario(kind, world.clone(), nodes(&world), Arc::new(SequenceWorkload::default())),
         Kind::Damage => run_file_damage(&world, settings),
         Kind::Twins => run_twins(&world, settings),
+        Kind::Maintenance | Kind::MaintenanceOfFive => run_planned_stops(kind, &world, settings),
         Kind::Feed | Kind::FeedRebalance => run_change_feed(kind, &world, settings),
         Kind::Links | Kind::LinksOfFive => run_link_faults(kind, &world, settings, seed),
         Kind::RowLock => run_scenario(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
@@ -467,6 +476,13 @@ fn run_twins(world: &World, settings: &Settings) -> Report {
     run_scenario(Kind::Twins, world.clone(), nodes, Arc::new(Bank::default()))
 }
 
+/// Runs the bank workload while the nodes restart.
+fn run_planned_stops(kind: Kind, world: &World, settings: &Settings) -> Report {
+    let nodes = Nodes::cluster_with(world.clone(), kind.node_count(), settings.clone(), KvOnly, aggressive_pd_rules());
+    let last_restarts = planned_stops::start(nodes.clone(), kind.fault_plan().1);
+    run_with_long_faults(kind, world.clone(), nodes, Arc::new(Bank::default()), last_restarts)
+}
+
 /// Runs the change feed's workload on a cluster whose GC lets a consumer lag for some seconds.
 fn run_change_feed(kind: Kind, world: &World, settings: &Settings) -> Report {
     let rules = stale_reads::rules();
@@ -518,7 +534,7 @@ fn run_with_long_faults<S: SystemUnderTest>(
     let fault_plan = kind.fault_plan();
     let limit = fault_plan.1 + kind.time_limit();
     let node_count = kind.node_count();
-    let pd_changes = node_count > NODES || matches!(kind, Kind::Damage | Kind::Links);
+    let pd_changes = node_count > NODES || matches!(kind, Kind::Damage | Kind::Links | Kind::Maintenance);
     let last_blow = kind == Kind::Stores;
     let scenario = Scenario {
         world: world.clone(),

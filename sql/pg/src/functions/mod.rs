@@ -33,6 +33,7 @@ pub(crate) mod json_rows;
 pub(crate) mod jsonb_index;
 pub mod kernel;
 mod letter_case;
+pub mod may_stop;
 pub(crate) mod native;
 pub mod operators;
 pub mod overrides;

@@ -243,6 +243,8 @@ pub const BUGS: &[Bug] = &[
     Bug::Pd(pd::Planted::RemovalBelowQuorum),
     #[cfg(feature = "planted-bugs")]
     Bug::Pd(pd::Planted::TimestampsFollowWallClock),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Pd(pd::Planted::StopLeaseForgotten),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Bug::Sql(catalog::planted::Planted::CommitPastLease),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]

@@ -10,6 +10,7 @@
 mod bug;
 pub mod damage;
 pub mod nodes;
+pub mod planned_stops;
 pub mod read_errors;
 mod shortcuts;
 pub mod stores;

@@ -348,6 +348,11 @@ fn timestamps_that_follow_a_wrong_clock_are_found() {
 }
 
 #[test]
+fn a_wrong_yes_to_a_stop_is_found() {
+    must_be_found_by(Kind::Maintenance, 5, Bug::Pd(Pd::StopLeaseForgotten), |reason| reason.contains("a wrong yes"));
+}
+
+#[test]
 fn pd_planning_a_removal_below_quorum_is_found() {
     must_be_found(Kind::Rebalance, 20, Bug::Pd(Pd::RemovalBelowQuorum));
 }

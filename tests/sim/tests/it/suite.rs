@@ -126,6 +126,13 @@ fn strong_namespaces_are_linearizable() {
 }
 
 #[test]
+fn planned_stops_cost_no_quorum() {
+    for kind in [Kind::Maintenance, Kind::MaintenanceOfFive] {
+        suite_of(kind, seeds(), &["planned stops", "stops refused", "transfers"]);
+    }
+}
+
+#[test]
 fn twins_are_refused() {
     suite_of(Kind::Twins, seeds(), &["twins refused", "transfers"]);
 }

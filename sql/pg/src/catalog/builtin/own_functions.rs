@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::oid::{
-    ANY, ANYARRAY, ANYCOMPATIBLE, ANYELEMENT, BOOL, BYTEA, INT4, OID, RECORD, REGCLASS, TEXT, TEXT_ARRAY, TID,
-    TID_ARRAY, VOID,
+    ANY, ANYARRAY, ANYCOMPATIBLE, ANYELEMENT, BOOL, BYTEA, INT4, INT8, INT8_ARRAY, OID, RECORD, REGCLASS, TEXT,
+    TEXT_ARRAY, TID, TID_ARRAY, VOID,
 };
 
 use crate::{
@@ -112,6 +112,15 @@ pub(crate) fn own_rows() -> &'static [ProcRow] {
                 strict: true,
                 argnames: Some(&["database"]),
                 ..internal(16_103, "resume_jobs", &[TEXT], VOID)
+            },
+            ProcRow {
+                namespace: FLAREDB,
+                retset: true,
+                volatile: b'v',
+                allargtypes: Some(&[INT8, BOOL, TEXT, INT8_ARRAY, INT8_ARRAY]),
+                argmodes: Some(b"ioooo"),
+                argnames: Some(&["store_id", "may_stop", "reason", "stores", "regions"]),
+                ..information_schema_function(16_104, "may_stop", &[INT8], RECORD)
             },
             ProcRow {
                 retset: true,

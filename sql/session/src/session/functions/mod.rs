@@ -8,6 +8,7 @@ mod directories;
 mod extension_files;
 mod integrity;
 pub(super) mod large_objects;
+mod may_stop;
 pub(super) mod origins;
 mod record_functions;
 mod sizes;

@@ -130,6 +130,10 @@ impl SessionHost<'_> {
                     .block_on(Box::pin(system::cluster::subscriptions::origin_status(&txn)))??
                     .into_rows())
             }
+            pg::may_stop::NAME => {
+                let pd = self.session.borrow().gateway.config().pd.clone();
+                self.statement_guard.block_on(Box::pin(super::may_stop::answer_rows(&catalog, &*pd, arguments)))?
+            }
             "pg_available_wal_summaries" => Ok(Rows::new()),
             _ if name.starts_with("pg_ls_") => self.list_directory(name, arguments),
             "pg_stat_file" => super::directories::check_missing_file(arguments).map(|()| Rows::new()),

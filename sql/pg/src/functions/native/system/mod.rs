@@ -176,7 +176,7 @@ pub(super) const ENTRIES: &[Entry] = &[
          pg_get_wal_replay_pause_state",
     ),
     // The functions that only FlareDB has
-    Entry::cost(Cost::Constant, "_pg_truetypid _pg_truetypmod _pg_interval_type check_table"),
+    Entry::cost(Cost::Constant, "_pg_truetypid _pg_truetypmod _pg_interval_type check_table may_stop"),
     Entry::cost(
         Cost::Linear(8),
         "_pg_expandarray current_of install_extension_file resume_jobs row_locator row_locators tid_on_first_page",
