@@ -112,7 +112,7 @@ impl ProxyOptions {
         Ok(Some(Tls::open(TlsFiles { certificate, key, ca }).context("TLS for --listen")?))
     }
 
-    /// Opens a port. Fails if other machines could reach it although it `has_tls` not.
+    /// Opens a port. Fails if other machines could reach it without TLS.
     async fn bind(&self, flag: &str, address: &str, has_tls: bool) -> anyhow::Result<TcpListener> {
         let address = resolve(flag, address)?;
         ensure!(

@@ -11,6 +11,7 @@ pub(crate) mod placed_rows;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 pub(crate) mod placement;
 mod placement_rules;
+mod proxy;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod quotas;
 mod regions;

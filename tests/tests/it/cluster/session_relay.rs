@@ -185,7 +185,7 @@ async fn the_entry_node_checks_the_login_and_only_a_node_can_vouch_for_it() {
     }
 
     // This asks for a session of postgres. A host that grants it sends an empty response, and AuthenticationOk.
-    let request = b"\x00\x16\x12\x14\x0a\x08postgres\x12\x08postgres";
+    let request = b"\x00\x16\x22\x14\x0a\x08postgres\x12\x08postgres";
     for (name, is_granted) in [(Some("node"), true), (Some("client.admin"), false), (None, false)] {
         let channels = Channels::new(name.map(|name| Tls::open(TlsFiles::in_dir(certs.as_ref(), name)).unwrap()));
         let mut answer = [0xFF; 3];
@@ -225,7 +225,7 @@ async fn a_session_stays_if_its_host_is_full_or_silent_and_ends_if_that_dies() {
     assert_eq!(fallbacks().await, before + 2.0);
 
     cluster.kill(host);
-    assert_eq!(session.end().await, None);
+    assert_eq!(session.end().await, Some(SqlState::CONNECTION_FAILURE));
     assert_ne!(Session::open(&cluster, entry, "user=postgres").await.unwrap().host, host);
 }
 
@@ -257,14 +257,23 @@ async fn drain(node: &Node, idle: Session, in_transaction: Session) {
 }
 
 #[tokio::test]
-async fn a_draining_host_ends_relayed_sessions_between_transactions() {
+async fn a_draining_host_moves_relayed_sessions_between_transactions() {
     let cluster = start(&[]).await;
     let (entry, [idle, in_transaction]) = relayed_sessions(&cluster, "user=postgres").await;
-    let host = idle.host;
-    drain(&cluster.nodes()[host], idle, in_transaction).await;
+    let host = &cluster.nodes()[idle.host];
+    let has_left = format!("SELECT WHERE current_setting('port') <> '{}'", host.sql_port());
+    rows(&idle.client, "SET application_name = kept").await;
+    rows(&in_transaction.client, "BEGIN; UPDATE t SET v = 1 WHERE id = 1").await;
+
+    host.signal(Signal::TERM);
+    wait::until("the session moves", LIMIT, || async { Ok(idle.client.query_one(&has_left, &[]).await?) }).await;
+    assert_eq!(rows(&idle.client, "SHOW application_name").await, "kept");
+
+    rows(&in_transaction.client, "UPDATE t SET v = 2 WHERE id = 1; COMMIT").await;
+    in_transaction.client.query_one(&has_left, &[]).await.unwrap();
 
     let session = Session::open(&cluster, entry, "user=postgres").await.unwrap();
-    assert_ne!(session.host, host);
+    assert_ne!(session.host, idle.host);
     assert_eq!(rows(&session.client, "SELECT v FROM t WHERE id = 1").await, "2");
 }
 
@@ -280,6 +289,6 @@ async fn a_draining_entry_node_ends_only_its_own_sessions() {
         drain(&cluster.nodes()[entry], idle, in_transaction).await;
     };
     let (sqlstate, ()) = tokio::join!(refusal(&sleeper.client, "SELECT pg_sleep(3600)"), stop);
-    assert_eq!(sqlstate, "57P01", "a statement ends with the grace");
+    assert_eq!(sqlstate, "08006", "a statement ends with the grace, and the entry node does not know its outcome");
     assert_eq!(rows(&bystander.client, "SELECT v FROM t WHERE id = 1").await, "2");
 }
