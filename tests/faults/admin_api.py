@@ -221,10 +221,7 @@ def settle(api):
     """Ends what the requests have left behind that would never end by itself."""
     api.ask("DeleteBackupSchedule")
     for store in api.ask("ListStores").stores:
-        if (
-            store.state
-            == store.DESCRIPTOR.fields_by_name["state"].enum_type.values_by_name["STORE_STATE_DRAINING"].number
-        ):
+        if store.draining:
             # A removal may have ended meanwhile.
             api.ask("UndrainStore", also="FAILED_PRECONDITION", store_id=store.id)
     wait_for("all operations to end", 180, lambda: not api.ask("ListOperations", running_only=True).operations, every=1)
@@ -237,7 +234,7 @@ def report(cluster, checks, bank, callers):
     checks.holds("no status tells of a fault", not callers.faults, "; ".join(callers.faults[:5]))
 
     # The node of a removed store ends, as it should.
-    removed = {store["address"] for store in cluster.ctl("store", "list") if store["state"] == "removed"}
+    removed = {store["address"] for store in cluster.ctl("store", "list", "--all") if store["state"] == "removed"}
     ended = [n for n, process in enumerate(cluster.processes) if process.poll() is not None]
     checks.holds("no node ends", all(n == len(cluster.grpc) - 1 and removed for n in ended), ended or "")
     logs = "".join(log.read_text(errors="replace") for log in cluster.folder.glob("*.log"))

@@ -1,6 +1,7 @@
 //! Tests the service on an in-memory stand-in for region 1, whose term a test can advance to depose the service.
 
 mod operations;
+mod stops;
 mod succession;
 
 use std::{

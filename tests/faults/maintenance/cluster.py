@@ -61,7 +61,7 @@ class Cluster(FlareDB):
         return max(store["id"] for store in self.ctl("store", "list") if store["address"] == address)
 
     def node_of(self, store):
-        [address] = [listed["address"] for listed in self.ctl("store", "list") if listed["id"] == store]
+        address = self.ctl("store", "show", str(store))["address"]
         return self.grpc.index(int(address.rsplit(":", 1)[1]))
 
     def ctl(self, *verb):

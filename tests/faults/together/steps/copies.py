@@ -26,7 +26,7 @@ def copy_cluster(source, copy):
 
 def recover(program, cluster, survivor):
     """Goes on with one node of three."""
-    stores = insist("the stores are listed", lambda: cluster.ctl("store", "list"))
+    stores = insist("the stores are listed", lambda: cluster.ctl("store", "list", "--all"))
     own_store = cluster.store(survivor)
     cluster.kill(*NODES)
 

@@ -15,7 +15,9 @@ def some_region(turn):
 def inspect_cluster(turn):
     source = turn.source
     stores = source.ctl("store", "list")
-    require(source.ctl("cluster", "status")["stores"] == len(stores), "the status counts other stores than the list")
+    removed = turn.sql.value("SELECT count(*) FROM flaredb.stores WHERE state = 'removed'")
+    counted = source.ctl("cluster", "status")["stores"]
+    require(counted - removed == len(source.stores()), "the status counts other stores than the list")
 
     source.call("ctl store show", turn.rng.choice(stores)["id"])
     source.call("ctl region show", some_region(turn)["id"])

@@ -17,7 +17,7 @@ const TOTALS: &str = "SELECT count(*), sum(id) FROM t";
 /// Waits until PD lists `count` stores, and returns them.
 async fn wait_for_stores(node: &Node, count: usize) -> Vec<Value> {
     wait::until("the stores are listed", READY_LIMIT, || async {
-        let stores = node.ctl(&["store", "list"])?.as_array().context("a list")?.clone();
+        let stores = node.ctl(&["store", "list", "--all"])?.as_array().context("a list")?.clone();
         ensure!(stores.len() == count, "{stores:?}");
         Ok(stores)
     })

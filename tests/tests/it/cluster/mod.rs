@@ -6,6 +6,7 @@ mod exact_times;
 mod health;
 mod interrupted_waits;
 mod long_rows;
+mod may_stop;
 mod membership;
 pub(crate) mod placed_rows;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]

@@ -93,7 +93,7 @@ async fn a_cluster_that_lost_its_quorum_goes_on_with_one_store() {
     assert!(node.log().contains("unsafe recovery was carried out here"));
 
     for id in ids {
-        let output = node.ctl(&["store", "list"]).expect("a list");
+        let output = node.ctl(&["store", "list", "--all"]).expect("a list");
         let row = output.as_array().and_then(|l| l.iter().find(|r| r["id"] == id).cloned());
         assert_eq!(row.expect("it stays on the list")["state"], "removed");
     }

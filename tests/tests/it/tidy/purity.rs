@@ -55,6 +55,7 @@ const PURE: &[&str] = &[
     "pd/src/rules.rs",
     "pd/src/scheduler/",
     "pd/src/scheduling_view",
+    "pd/src/stops/",
     "pd/src/succession.rs",
     "pd/src/upgrade.rs",
     "pd/src/violations.rs",
