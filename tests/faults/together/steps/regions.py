@@ -17,7 +17,7 @@ def inspect_cluster(turn):
     stores = source.ctl("store", "list")
     removed = turn.sql.value("SELECT count(*) FROM flaredb.stores WHERE state = 'removed'")
     counted = source.ctl("cluster", "status")["stores"]
-    require(counted - removed == len(source.stores()), "the status counts other stores than the list")
+    require(counted - removed == len(source.members()), "the status counts other stores than the list")
 
     source.call("ctl store show", turn.rng.choice(stores)["id"])
     source.call("ctl region show", some_region(turn)["id"])
