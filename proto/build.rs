@@ -10,7 +10,7 @@ fn main() {
         .boxed(".flaredb.v1.Mutation.row_end")
         .boxed(".flaredb.v1.PrewriteRequest.sorted")
         .boxed(".flaredb.v1.LockedRow.row_end")
-        .boxed(".flaredb.v1.RowLocksRequest.moved_locks")
+        .boxed(".flaredb.v1.RowLocksRequest.handover")
         .boxed(".flaredb.v1.RowLocksRequest.pack")
         .boxed(".flaredb.v1.ScanRequest.nearest")
         .boxed(".flaredb.v1.GetRequest.lookup")

@@ -128,7 +128,7 @@ pub use runtime::{
     Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan, Supervise, critical_path, resource_group, supervisor,
 };
 pub use service::{
-    CacheLimits, CachedReadCounts, FollowerReads, QuiesceGuard, ReadLeaseLimits, RegionStore, Replication,
+    CacheLimits, CachedReadCounts, FollowerReads, LeaderMove, ReadLeaseLimits, RegionStore, Replication,
     SequenceFlushGuard, Service,
 };
 pub use shortcut::{Shortcut, ShortcutSet, Shortcuts};

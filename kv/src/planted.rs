@@ -30,6 +30,11 @@ pub enum Planted {
     /// Injected store bug: the check at commit that row locks are still held always succeeds, even after a leader
     /// change.
     TrustLostRowLocks,
+    /// Injected store bug: a new leader whose announced handover is lost takes its predecessor's row locks for held.
+    TrustLostHandover,
+    /// Injected store bug: a new leader installs handed row locks after its grace period, when others may have had
+    /// their rows.
+    InstallLateHandover,
     /// Injected store bug: a new leader grants row locks while the lock leases of its predecessor may still be valid.
     SkipGracePeriod,
     /// Injected store bug: a 1PC or async commit chooses its timestamp after its lock leases have ended.

@@ -1,20 +1,25 @@
-//! Transfers a stopping node's leaderships to other stores, so that no region has to wait for an election.
+//! Transfers a stopping node's leaderships to other stores, so that no region has to wait for an election, and no
+//! transaction loses a row lock.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use kv::Clock;
 use proto::{PeerRole, RegionId, StoreId};
-use raftstore::{Instant, ReplicaView, Role, StoreHandle, Target};
+use raftstore::{ReplicaStatus, Role, StoreHandle, Target};
 
 use crate::operator_steps::transfer_leadership;
 
 /// The interval between checks for remaining leaderships.
 const POLL: Duration = Duration::from_millis(20);
-/// A transfer that has not succeeded after this long is tried with the next peer: the first may be down.
-const TRY_NEXT_AFTER: Duration = Duration::from_millis(700);
+/// The most transfers at once. Each pauses its region, and should not have to wait for the others.
+const TRANSFERS_MAX: usize = 64;
 
-/// Transfers the leadership of each region that this store leads. Returns when it leads none, or after `limit`.
+/// Transfers the leadership of each region that this store leads. Returns when it leads none and has delivered all row
+/// locks, or after `limit`.
 pub async fn hand_over(
     store: &StoreHandle,
     service: &kv::Service,
@@ -23,51 +28,55 @@ pub async fn hand_over(
     limit: Duration,
 ) {
     let deadline = clock.now() + limit;
-    let mut attempts = BTreeMap::new();
+    let mut attempts_by_region: BTreeMap<RegionId, usize> = BTreeMap::new();
+    let mut running = BTreeSet::new();
     let mut transfers = FuturesUnordered::new();
     loop {
-        let replicas = store.statuses();
-        // Skip regions with a single voter, which have no other replica to take over as leader.
-        let led_regions =
-            replicas.iter().map(|r| &*r.view).filter(|v| v.role == Role::Leader && !other_voters(v).is_empty());
+        // A move that PD has begun counts too. It is looked for first, because a split leaves new regions to lead.
+        let moving_regions = service.moving_regions();
         let mut left = 0;
-        for view in led_regions {
+        for status in store.statuses().iter().filter(|status| status.view.role == Role::Leader) {
+            // A region with a single voter has no other replica to take over as leader.
+            let successors = successors(status);
+            if successors.is_empty() {
+                continue;
+            }
+
             left += 1;
-            if let Some(to) = next_to_try(&mut attempts, view, clock.now()) {
-                let target = Target { region: view.region.id, epoch: view.region.epoch, term: None };
-                transfers.push(async move { transfer_leadership(store, service, client, &target, to).await });
+            let region = &status.view.region;
+            if running.len() < TRANSFERS_MAX && !moving_regions.contains(&region.id) && running.insert(region.id) {
+                let attempts = attempts_by_region.entry(region.id).or_default();
+                let to = successors[*attempts % successors.len()];
+                *attempts += 1;
+
+                let target = Target { region: region.id, epoch: region.epoch, term: None };
+                transfers.push(async move {
+                    // A failed transfer needs no handling, because its region is still among the led ones.
+                    _ = transfer_leadership(store, service, client, &target, to).await;
+                    target.region
+                });
             }
         }
 
-        if (left == 0 && transfers.is_empty()) || clock.now() >= deadline {
+        let is_done =
+            left == 0 && running.is_empty() && moving_regions.is_empty() && service.moving_regions().is_empty();
+        if is_done || clock.now() >= deadline {
             tracing::info!(store = store.store().0, left, "leaderships are handed over");
             return;
         }
 
-        // A failed transfer needs no handling, because its region is still among the led ones.
-        transfers.by_ref().chain(futures::stream::pending()).take_until(clock.sleep(POLL)).count().await;
+        let ended = transfers.by_ref().chain(futures::stream::pending()).take_until(clock.sleep(POLL));
+        for region in ended.collect::<Vec<RegionId>>().await {
+            running.remove(&region);
+        }
     }
 }
 
-/// Returns the next transfer target, rotating through the other voters. Returns `None` while the last attempt may still
-/// succeed.
-fn next_to_try(
-    attempts: &mut BTreeMap<RegionId, (Instant, usize)>,
-    view: &ReplicaView,
-    now: Instant,
-) -> Option<StoreId> {
-    let attempt = match attempts.get(&view.region.id) {
-        Some((started_at, _)) if now.since(*started_at) < TRY_NEXT_AFTER => return None,
-        Some((_, attempt)) => attempt + 1,
-        None => 0,
-    };
-    attempts.insert(view.region.id, (now, attempt));
-
-    let others = other_voters(view);
-    others.get(attempt % others.len().max(1)).copied()
-}
-
-fn other_voters(view: &ReplicaView) -> Vec<StoreId> {
-    let voters = view.region.peers.iter().filter(|peer| peer.role != PeerRole::Learner);
-    voters.map(|peer| peer.store).filter(|store| *store != view.peer.store).collect()
+/// Returns the stores of a region's other voters. Those that have answered lately come first.
+fn successors(status: &ReplicaStatus) -> Vec<StoreId> {
+    let view = &status.view;
+    let others = view.region.peers.iter().filter(|peer| peer.role != PeerRole::Learner && peer.id != view.peer.id);
+    let mut voters = Vec::from_iter(others);
+    voters.sort_by_key(|voter| !status.progress.iter().any(|progress| progress.peer == voter.id && progress.active));
+    voters.into_iter().map(|voter| voter.store).collect()
 }

@@ -159,8 +159,7 @@ impl StepRunner {
             Some(Kind::Split(split)) => self.split(&target, split).await?,
             Some(Kind::Merge(merge)) => {
                 let into = merge.into.map(Region::try_from).ok_or_else(|| refused("a merge without its target"))?;
-                let _flush_guard = self.service.flush_sequences(&self.region(&target)?.range).await;
-                self.store.merge(&target, &into.map_err(|e| refused(e.to_string()))?).await?;
+                self.merge(&target, &into.map_err(|e| refused(e.to_string()))?).await?;
             }
             None => return Err(refused("a step of a kind that this version does not know")),
         }
@@ -184,17 +183,17 @@ impl StepRunner {
             return Ok(());
         }
 
-        let locks_held = || refused("transactions hold row locks in the region");
-        let _quiesced = if step.can_wait {
-            Some(self.service.quiesce_row_locks(&region).await.ok_or_else(locks_held)?)
-        } else {
-            None
-        };
-
         let _flush_guard = self.service.flush_sequences(&region.range).await;
         transfer_leadership(&self.store, &self.service, &self.client, target, to).await?;
         self.warm_up.begin(operator, &region, to);
         Ok(())
+    }
+
+    async fn merge(&self, source: &Target, into: &Region) -> Result<(), FailedStep> {
+        let _flush_guard = self.service.flush_sequences(&self.region(source)?.range).await;
+        let leader_move = self.service.begin_move(&self.client, source).await?;
+        let source = leader_move.target();
+        Ok(leader_move.merge(into, self.store.merge(&source, into)).await?)
     }
 
     async fn split(&self, target: &Target, step: SplitStep) -> Result<(), FailedStep> {
@@ -213,19 +212,17 @@ impl StepRunner {
             return Err(refused("no key divides the region"));
         }
 
-        let new_regions = keys.into_iter().zip(step.ids).map(|(key, ids)| new_region(key, ids));
-        let term = || self.store.status(region.id).map(|status| status.view.term);
+        let new_regions = Vec::from_iter(keys.into_iter().zip(step.ids).map(|(key, ids)| new_region(key, ids)));
+        let ids = Vec::from_iter(new_regions.iter().map(|new| new.id));
         // Another store may win the first election of a new region.
-        let _flush_guard = self.service.flush_sequences(&region.range).await;
-        let term_before = term();
-        let parts = self.store.split(target, new_regions.collect()).await?;
-
-        if let Some(term) = term().filter(|after| Some(*after) == term_before) {
-            for child in parts.iter().filter(|part| part.id != region.id) {
-                self.service.region_split(&region, term, child);
-            }
-        }
-        Ok(())
+        let flush_guard = self.service.flush_sequences(&region.range).await;
+        let leader_move = self.service.begin_move(&self.client, target).await?;
+        let target = leader_move.target();
+        let split = async move {
+            let _flush_guard = flush_guard;
+            self.store.split(&target, new_regions).await
+        };
+        Ok(leader_move.split(&ids, split).await?)
     }
 
     fn check_borders(&self, region: &Region, borders: &[Bytes]) -> Result<(), FailedStep> {
@@ -257,7 +254,7 @@ impl StepRunner {
     }
 }
 
-/// Transfers a region's leadership, and tells the new leader when it may grant row locks.
+/// Transfers a region's leadership, with its row locks.
 pub(crate) async fn transfer_leadership(
     store: &StoreHandle,
     service: &kv::Service,
@@ -265,18 +262,9 @@ pub(crate) async fn transfer_leadership(
     target: &Target,
     to: StoreId,
 ) -> Result<(), AdminError> {
-    let view = store.status(target.region).map(|status| status.view);
-    let view = view.filter(|view| {
-        view.role == raftstore::Role::Leader && view.region.epoch == target.epoch && to != store.store()
-    });
-    // The view is taken before the transfer, which ends this store's leadership and term.
-    let leadership = view.map(|view| (service.grace_period_end(&view.region, view.term), view));
-
-    store.transfer_leader(target, to).await?;
-    if let Some((grace_period_end, view)) = leadership {
-        client.hand_over_lock_leases(to, service.lock_lease_handover(&view.region, view.term, grace_period_end)).await;
-    }
-    Ok(())
+    let leader_move = service.begin_move(client, target).await?;
+    let target = leader_move.target();
+    leader_move.transfer(to, store.transfer_leader(&target, to)).await
 }
 
 fn new_region(start: Bytes, ids: NewRegionIds) -> NewRegion {

@@ -293,6 +293,8 @@ pub struct ReplicaObservation {
     pub committed: LogIndex,
     /// Every peer's progress, if the replica is the leader.
     pub progress: Vec<PeerProgress>,
+    /// See [`crate::Tenure::previous_term`].
+    pub previous_term: proto::Term,
 }
 
 /// Identifies an outgoing snapshot, uniquely within a process.

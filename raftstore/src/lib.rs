@@ -70,11 +70,11 @@ pub use backoff::Backoff;
 pub use clock::{Instant, MonotonicClock};
 pub use config::{DEFAULT_DISK_RESERVE, Limits, LogBounds, Planted, StoreConfig, TIGHT_DISK_MARGIN};
 pub use effect::{Effects, Event, LogConflict};
-pub use handle::{Leadership, ReplicaStatus, StoreHandle, Tenure, together, wake_together};
+pub use handle::{AppliedMerge, Leadership, ReplicaStatus, StoreHandle, Tenure, together, wake_together};
 pub use metrics::Metrics;
 pub use region::{
     ReplicaView, Role,
-    merge::{MergeState, PreparedMerge},
+    merge::{MergeState, PreparedMerge, version_after_merge},
 };
 pub use snapshot::SnapshotDriver;
 pub use store::{BootError, StoreCore, bootstrap};

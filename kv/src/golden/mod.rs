@@ -3,6 +3,7 @@
 mod commit_plan;
 mod committer;
 mod deadlock;
+mod grace;
 mod latch;
 mod region_map;
 mod row_locks;
@@ -15,6 +16,7 @@ use script::run;
 
 test_each_path! { in "kv/testscripts/mvcc" as mvcc => |path: &std::path::Path| run(&mut txn::Script::default(), path) }
 test_each_path! { in "kv/testscripts/txn" as transactions => |path: &std::path::Path| run(&mut txn::Script::default(), path) }
+test_each_path! { in "kv/testscripts/grace" as graces => |path: &std::path::Path| run(&mut grace::Script::default(), path) }
 test_each_path! { in "kv/testscripts/latch" as latches => |path: &std::path::Path| run(&mut latch::Script::default(), path) }
 test_each_path! { in "kv/testscripts/row_locks" as rows => |path: &std::path::Path| {
     run(&mut row_locks::Script::default(), path)

@@ -152,8 +152,26 @@ impl LocalKv {
 
     /// Moves all regions to a later term, as if another store had led them in between.
     pub fn elect_again(&self) {
-        self.store.leader_election_state.lock().elected_at = Some(self.clock.now());
-        self.store.term.fetch_add(2, Ordering::SeqCst);
+        self.elect_after(2);
+    }
+
+    /// Moves all regions on by so many terms, each of which has had a leader.
+    fn elect_after(&self, terms: u64) {
+        let term = Term(self.store.term.load(Ordering::SeqCst) + terms);
+        let elected_at = Some(self.clock.now());
+        let tenure = raftstore::Tenure { elected_at, term, previous_term: Term(term.0 - 1), merges: Arc::default() };
+        *self.store.leader_election_state.lock() = tenure;
+        self.store.term.store(term.0, Ordering::SeqCst);
+    }
+
+    /// Takes the row locks of `region` out, as its leader in `term` does after a transfer.
+    #[cfg(test)]
+    fn take_row_locks(&self, region: &Region, term: Term) -> proto::wire::LockHandover {
+        let version = region.epoch.version;
+        let scope = crate::row_locks::LockScope { region: region.id, term, version };
+        let tenure = crate::row_locks::LockTenure { scope, merges: Arc::default() };
+        let successor = proto::wire::LockSuccessor { region_id: region.id.0, version, term: term.0, is_merge: false };
+        self.service.take_row_locks(&region.range, &tenure, successor, Instant::default())
     }
 }
 

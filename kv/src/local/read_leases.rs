@@ -123,8 +123,8 @@ async fn a_write_commits_above_all_that_had_ended_during_the_lease() {
 #[tokio::test]
 async fn handovers_range_deletions_and_loads_respect_a_lease() {
     let (local, end) = start_leased_store(PlantedSlot::default()).await;
-    let handover = local.service.lock_lease_handover(&local.store.regions[0], TERM, Instant::default());
-    assert!(Duration::from_micros(handover.remaining_us) >= READ_LEASE_DURATION);
+    let handover = local.take_row_locks(&local.store.regions[0], TERM);
+    assert!(Duration::from_micros(handover.grace_us) >= READ_LEASE_DURATION);
     let range = Some((&table_range(SQL_KEYSPACE, TABLE_ID)).into());
     let delete = Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range });
     assert!(call_store(&local, delete.clone()).await.region_error.is_some());

@@ -197,7 +197,7 @@ async fn race_children_with_parent_locker(plant: PlantedSlot, count: usize, dela
     // Only the parent's region is to have a grace period.
     for region in &local.store.regions[1..] {
         let term = Term(local.store.term.load(Ordering::SeqCst) - 1);
-        client.hand_over_lock_leases(STORE, local.service.lock_lease_handover(region, term, Instant::default())).await;
+        client.deliver_handover(local.take_row_locks(region, term)).await;
     }
     let next_owner = async {
         lock_parent(&client, RowLockMode::KeyWrite).await.at_fresh_snapshot().get(CHILD_ROW_KEYS[0]).await.unwrap()
@@ -237,24 +237,23 @@ async fn an_abandoned_commit_keeps_its_locks_for_their_lease() {
     assert!(local.clock.now().since(start) >= LOCK_LEASE_DURATION);
 }
 
-/// A new leader grants no row locks during a grace period. Its direct predecessor can shorten that to the end of the
-/// last lock lease that it has granted. A handover from an older term changes nothing.
+/// A new leader grants no row locks during a grace period. A handover from its direct predecessor ends that, and keeps
+/// the locks. One from an older term changes nothing.
 #[tokio::test]
-async fn a_handover_shortens_only_the_next_terms_grace_period_and_only_to_the_last_lease() {
-    for (has_lease, terms_back, pause) in
-        [(false, 1, Duration::ZERO), (true, 1, LOCK_LEASE_WITH_DRIFT / 3), (false, 2, LOCK_LEASE_WITH_DRIFT)]
-    {
+async fn only_the_next_leader_takes_a_handover() {
+    for terms in [1, 2] {
         let (local, client, _) = start_store(PlantedSlot::default()).await;
-        let _owner =
-            lock_parent(&client, if has_lease { RowLockMode::KeyShare } else { RowLockMode::NoKeyWrite }).await;
-        local.clock.sleep(LOCK_LEASE_WITH_DRIFT * 2 / 3).await;
-        local.elect_again();
-        let region = &local.store.regions[0];
-        let term = local.store.term.load(Ordering::SeqCst);
-        let handover = local.service.lock_lease_handover(region, Term(term - terms_back), Instant::default());
-        client.hand_over_lock_leases(STORE, handover).await;
-        let rest = local.service.grace_period_end(region, Term(term)).since(local.clock.now());
-        assert!(rest.abs_diff(pause) <= Duration::from_millis(2), "{rest:?} instead of {pause:?}");
+        let parent = lock_parent(&client, RowLockMode::KeyWrite).await;
+        parent.delete(PARENT_KEY).unwrap();
+        parent.guard_rows([PARENT_KEY]);
+
+        let elected_at = local.clock.now();
+        local.elect_after(terms);
+        client.deliver_handover(local.take_row_locks(&local.store.regions[0], TERM)).await;
+
+        let is_committed = commit(&parent, CommitTsFloor::StartTs).await.is_ok();
+        let has_waited = local.clock.now().since(elected_at) >= LOCK_LEASE_WITH_DRIFT;
+        assert_eq!((is_committed, has_waited), (terms == 1, terms == 2));
     }
 }
 

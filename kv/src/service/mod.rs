@@ -43,7 +43,7 @@ mod write;
 
 pub use caches::{lease_registry::ReadLeaseLimits, memory::CacheLimits};
 pub use counters::{CachedReadCounts, FollowerReads, LockWaitCounts};
-pub use locks::quiesce::QuiesceGuard;
+pub use locks::handover::LeaderMove;
 pub use read::index_lookup::row_key;
 pub use sequence::serve::SequenceFlushGuard;
 pub use state::Service;

@@ -78,6 +78,12 @@ impl RequestContext<'_> {
             None => self.await_with_deadline("asking the quorum", store.snapshot(&self.addressed_region)).await?,
         }
     }
+
+    /// Fails if the region is known to have moved since the request's snapshot. Call it before a row lock is reported
+    /// as missing: it may have been handed over, and the client must then ask the next leader.
+    pub(super) fn refuse_if_moved(&self) -> Result<(), RegionError> {
+        self.inner.store.try_snapshot(&self.addressed_region).transpose().map(drop)
+    }
 }
 
 /// Checks that all keys lie in the region. A matching epoch only shows that the client knows the boundaries, not that

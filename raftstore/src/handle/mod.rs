@@ -35,7 +35,7 @@ use inbox::InboxRejection;
 pub use inbox::{together, wake_together};
 use shared::PublishedReplica;
 pub(crate) use shared::SharedStoreState;
-pub use shared::{Leadership, Tenure};
+pub use shared::{AppliedMerge, Leadership, Tenure};
 
 /// The backoff suggested to a caller when the store's inbox is full.
 const BUSY_BACKOFF_MS: u64 = 20;
@@ -200,7 +200,7 @@ impl StoreHandle {
     /// Returns since when this store has led the region's keys. A region without a replica here counts as just elected.
     pub fn tenure(&self, region: RegionId) -> Tenure {
         let tenure = self.shared.replicas.with_replica(region, |replica| replica.leadership_start_times.lock().clone());
-        tenure.unwrap_or_else(|| Tenure { elected_at: Some(self.shared.clock.now()), last_merge: None })
+        tenure.unwrap_or_else(|| Tenure { elected_at: Some(self.shared.clock.now()), ..Tenure::default() })
     }
 
     /// Waits until the local replica knows its leader and is not being merged, or until it is removed.

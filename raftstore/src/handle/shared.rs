@@ -54,21 +54,41 @@ impl Leadership {
     const NONE: Leadership = Leadership { role: Role::Follower, term: Term(0), leader: None, serves: false };
 }
 
+/// The most merges that a [`Tenure`] lists. Beyond that, the oldest ones count as one that has added all keys.
+const MAX_MERGES_PER_TENURE: usize = 256;
+
 /// Since when a leader has had its keys. Any other store that served them had stopped by then.
 #[derive(Clone, Debug, Default)]
 pub struct Tenure {
     /// When the replica last became the leader. `None` for a new cluster's first leaders, which have no predecessor.
     pub elected_at: Option<Instant>,
-    /// When a merge last added keys to the region, and a range with all keys added in the second up to then.
-    pub last_merge: Option<(Instant, proto::KeyRange)>,
+    /// The term of that election.
+    pub term: Term,
+    /// The term of the last log entry from before that election. No leader has served the region in a term between the
+    /// two, because a leader first commits an entry of its own.
+    pub previous_term: Term,
+    /// The merges that have added keys since that election, oldest first.
+    pub merges: Arc<[AppliedMerge]>,
+}
+
+/// A merge, as its target has seen it.
+#[derive(Clone, Debug)]
+pub struct AppliedMerge {
+    /// When it was applied here.
+    pub at: Instant,
+    /// The version of the region's epoch after it.
+    pub version: u64,
+    /// A range with all keys that it has added.
+    pub keys: proto::KeyRange,
 }
 
 impl Tenure {
-    /// Records the time of an election or a merge, if the replica's state shows one between `before` and `view`.
+    /// Records an election or a merge, if the replica's state shows one between `before` and `view`.
     fn record_election_or_merge(
         &mut self,
         before: Option<&ReplicaView>,
         view: &ReplicaView,
+        previous_term: Term,
         clock: &dyn MonotonicClock,
     ) {
         let is_newly_elected = view.role == Role::Leader
@@ -76,7 +96,8 @@ impl Tenure {
         if is_newly_elected {
             // The first leader of a new cluster's region has no predecessor that could have served its keys.
             let is_founder = view.term.0 == crate::keys::INITIAL.term.0 + 1 && view.region.epoch.version <= 1;
-            self.elected_at = (!is_founder).then(|| clock.now());
+            let elected_at = (!is_founder).then(|| clock.now());
+            *self = Tenure { elected_at, term: view.term, previous_term, merges: Arc::default() };
         }
 
         // Only a merge lets the range grow.
@@ -85,17 +106,20 @@ impl Tenure {
             return;
         }
 
-        // After another merge in the last second, the whole range counts as added, which covers the keys of both.
-        let now = clock.now();
-        let mut added_keys = view.region.range.clone();
-        if self.last_merge.as_ref().is_none_or(|(merged_at, _)| now.since(*merged_at).as_secs() >= 1) {
-            if added_keys.start == old_range.start {
-                added_keys.start = old_range.end.clone();
-            } else if added_keys.end == old_range.end {
-                added_keys.end = old_range.start.clone();
-            }
+        let mut keys = view.region.range.clone();
+        if keys.start == old_range.start {
+            keys.start = old_range.end.clone();
+        } else if keys.end == old_range.end {
+            keys.end = old_range.start.clone();
         }
-        self.last_merge = Some((now, added_keys));
+
+        let mut merges = self.merges.to_vec();
+        if merges.len() == MAX_MERGES_PER_TENURE {
+            merges.remove(0);
+            merges[0].keys = proto::KeyRange::default();
+        }
+        merges.push(AppliedMerge { at: clock.now(), version: view.region.epoch.version, keys });
+        self.merges = merges.into();
     }
 }
 
@@ -162,7 +186,7 @@ impl PublishedReplica {
 
     /// Publishes the replica's state after a batch of events, before the resulting messages are sent. Returns whether
     /// anything other than the lease changed.
-    fn publish_state(&self, ReplicaObservation { view, applied, committed, progress }: ReplicaObservation) -> bool {
+    fn publish_state(&self, ReplicaObservation { view, applied, committed, progress, .. }: ReplicaObservation) -> bool {
         let applied_changed = self.applied_index.swap(applied.0, Ordering::AcqRel) != applied.0;
         let committed_changed = self.commit_index.swap(committed.0, Ordering::AcqRel) != committed.0;
         let progress_changed = {
@@ -302,7 +326,12 @@ impl ReplicaRegistry {
 
         // The tenure comes first, so that no reader sees a new leader with its old tenure.
         let before = replica.published_state();
-        replica.leadership_start_times.lock().record_election_or_merge(Some(&before), &observation.view, clock);
+        replica.leadership_start_times.lock().record_election_or_merge(
+            Some(&before),
+            &observation.view,
+            observation.previous_term,
+            clock,
+        );
 
         let is_led_awake = is_awake_leader(&observation.view);
         if is_led_awake != is_awake_leader(&before) {
@@ -331,8 +360,10 @@ impl ReplicaRegistry {
 
         // The lock is held until the replica is in its shard, so that a concurrent `watch_leadership` cannot miss it.
         let watches = self.leadership_watches.lock();
+        let previous_term = observation.previous_term;
         let replica = PublishedReplica::new(observation);
-        replica.leadership_start_times.lock().record_election_or_merge(None, &replica.published_state(), clock);
+        let view = replica.published_state();
+        replica.leadership_start_times.lock().record_election_or_merge(None, &view, previous_term, clock);
         if let Some(sender) = watches.get(&region) {
             replica.notify_leadership_watchers(replica.leadership_sender.get_or_init(|| sender.clone()));
         }

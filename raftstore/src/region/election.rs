@@ -49,6 +49,8 @@ pub(super) struct ElectionState {
     pub(super) last_is_leader_and_term: (bool, Term),
     /// Whether the replica stepped down as leader because it lost its quorum, and has heard of no new leader since.
     pub(super) has_lost_quorum: bool,
+    /// The term of the last log entry from before this replica's latest election.
+    pub(super) previous_term: Term,
 }
 
 impl ElectionState {
@@ -68,6 +70,7 @@ impl ElectionState {
             ticks_spent_postponing_campaign: 0,
             last_is_leader_and_term: leadership,
             has_lost_quorum: false,
+            previous_term: Term::default(),
         }
     }
 

@@ -214,6 +214,12 @@ pub(crate) fn merged_region(target: &Region, source: &Region) -> Option<Region> 
     Some(Region { range, epoch: Epoch { version, ..target.epoch }, ..target.clone() })
 }
 
+/// Returns the version of the epoch that `into` will have once it has taken over `source`, which is not prepared yet.
+/// Returns `None` if the regions are not adjacent.
+pub fn version_after_merge(source: &Region, into: &Region) -> Option<u64> {
+    merged_region(into, &with_next_epoch_version(source)).map(|merged| merged.epoch.version)
+}
+
 /// Decodes the entry if it is a CommitMerge.
 fn decode_commit_merge(entry: &Entry) -> Option<(wire::RegionChange, wire::CommitMerge)> {
     if entry.context != COMMIT_MERGE_ENTRY_CONTEXT {

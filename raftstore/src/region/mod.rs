@@ -651,10 +651,18 @@ impl Replica {
         if is_leader {
             info!(region = self.region.id.0, peer = self.peer.id.0, term = term.0, "elected leader");
             self.lease.reset_for_term(term, now);
+            self.election.previous_term = self.last_logged_term_before(term);
         }
 
         self.election.last_is_leader_and_term = (is_leader, term);
         self.admin_changes.merge_progress.on_leader_change();
+    }
+
+    /// Returns the term of the last log entry from before `term`, or zero if the log does not tell.
+    fn last_logged_term_before(&self, term: Term) -> Term {
+        let log = &self.raw_node.raft.raft_log;
+        let mut terms = (0..=log.last_index()).rev().map(|index| log.term(index).unwrap_or(0));
+        Term(terms.find(|entry_term| *entry_term < term.0).unwrap_or(0))
     }
 
     fn set_election_timeout(&mut self) {
@@ -971,6 +979,7 @@ impl Replica {
             applied: self.applied_position.index,
             committed: LogIndex(raft.raft_log.committed),
             progress,
+            previous_term: self.election.previous_term,
         }
     }
 }

@@ -315,15 +315,18 @@ impl HeldRowLocks {
         rows.into_iter()
     }
 
-    /// Returns the SHARE and KEY SHARE locks on existing rows, grouped by mode, region and Raft term. Each group is in
-    /// key order, and can be merged into one lock to save memory.
+    /// Returns the SHARE and KEY SHARE locks on existing rows, grouped by mode and scope. Each group is in key
+    /// order, and can be merged into one lock to save memory.
     pub(crate) fn mergeable_shared_lock_groups(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
         for (key, row) in self.locked_rows().filter(|(key, _)| !self.is_pack_anchor(key)) {
             let is_packable = row.mode <= RowLockMode::Share && row.row_commit_ts_when_locked > Some(Timestamp::ZERO);
             if is_packable && let Some(scope) = row.grant_region_and_term {
-                let (_, _, keys) =
-                    groups.entry((row.mode, scope.region, scope.term)).or_insert((row.mode, scope, Vec::new()));
+                let (_, _, keys) = groups.entry((row.mode, scope.region, scope.term, scope.version)).or_insert((
+                    row.mode,
+                    scope,
+                    Vec::new(),
+                ));
                 keys.push(key.clone());
             }
         }
@@ -405,11 +408,6 @@ impl HeldRowLocks {
         locks
     }
 
-    /// Returns the store that a row's lock was last requested from.
-    pub(crate) fn store_of(&self, key: &Bytes) -> Option<StoreId> {
-        self.locks_by_key.get(key).map(|row| row.store)
-    }
-
     /// Returns the locked rows, in key order.
     pub(crate) fn locked_keys(&self) -> impl Iterator<Item = &Bytes> {
         self.locked_rows().map(|(key, _)| key)
@@ -428,7 +426,7 @@ mod tests {
     use super::*;
 
     const STORE: StoreId = StoreId(7);
-    const PLACE: LockScope = LockScope { region: RegionId(2), term: Term(5) };
+    const PLACE: LockScope = LockScope { region: RegionId(2), term: Term(5), version: 1 };
 
     fn key(k: &'static str) -> Bytes {
         Bytes::from_static(k.as_bytes())

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 use futures::future::{join, join_all};
 use proto::{
     StoreId, Timestamp,
-    wire::{LockLeaseHandover, Mutation, RowLocksAction, RowLocksRequest, StoreTime},
+    wire::{Mutation, RowLocksAction, RowLocksRequest, StoreTime},
 };
 use raftstore::Instant;
 
@@ -68,13 +68,5 @@ impl Client {
         let (lock_check, _) =
             join(self.verify_row_locks(start_ts, locks.to_vec(), self.new_operation_deadline()), pings).await;
         lock_check.map(|()| start)
-    }
-
-    /// Sends the result of [`crate::Service::lock_lease_handover`] to the region's new leader, and waits up to a second
-    /// for it. If the message is lost, that leader waits for a full grace period.
-    pub async fn hand_over_lock_leases(&self, leader: StoreId, handover: LockLeaseHandover) {
-        let request =
-            RowLocksRequest { action: RowLocksAction::Keep as i32, handover: Some(handover), ..Default::default() };
-        self.send_row_locks_request(leader, request).await;
     }
 }

@@ -4,13 +4,14 @@
 use bytes::Bytes;
 use proto::{
     KeyRange, Timestamp,
-    wire::{RowLockMode, RowLocksAction, RowLocksRequest, kv_request::Body},
+    wire::{PackPart, RowLockMode, RowLocksAction, RowLocksRequest, kv_request::Body},
 };
 
 use super::held_locks::LockToVerify;
 use crate::{
     Client, Error, Txn,
     client::routing::{Deadline, ReadSource, response_of},
+    concurrency::row_locks::LockScope,
 };
 
 /// Maximum bytes of the keys whose shared row locks are merged into one lock (a pack). They are sent in one message.
@@ -29,35 +30,48 @@ impl Txn {
             }
 
             let keys_per_pack = MAX_PACK_KEY_BYTES.div_ceil(1 + keys.iter().map(Bytes::len).max().unwrap_or(0));
-            for keys in keys.chunks(keys_per_pack).filter(|keys| keys.len() > 1) {
-                // The anchor is a synthetic key, whose one lock stands for the whole pack.
-                let anchor = self.state()?.locks.request_pack_anchor(&keys[0], self.start_ts());
-                let request = || {
-                    Body::RowLocks(RowLocksRequest {
-                        start_ts: self.start_ts().0,
-                        action: RowLocksAction::Pack as i32,
-                        keys: std::iter::once(&anchor).chain(keys).cloned().collect(),
-                        mode: mode as i32,
-                        granted: Some(scope.into()),
-                        ..RowLocksRequest::default()
-                    })
-                };
-
-                let (_, reply) = client.call(&anchor, client.new_operation_deadline(), request).await?;
-                if response_of!(reply, RowLocks)?.held {
-                    self.state()?.locks.replace_with_pack(anchor, keys, scope);
-                } else {
-                    self.state()?.locks.cancel_request(&anchor);
+            let mut rest = &keys[..];
+            while !rest.is_empty() {
+                // A pack lies in one region, and the rows' region may have split since they were locked.
+                let route = client.locate(&rest[0], client.new_operation_deadline()).await?;
+                let count = rest.partition_point(|key| route.region.range.contains(key)).clamp(1, keys_per_pack);
+                if count == 1 || self.pack_in_region(&rest[..count], mode, scope).await? {
+                    rest = &rest[count..];
                 }
             }
         }
         Ok(())
     }
+
+    /// Asks for one pack of the sorted `keys`. Returns `false` if they turn out to lie in several regions.
+    async fn pack_in_region(&self, keys: &[Bytes], mode: RowLockMode, scope: LockScope) -> Result<bool, Error> {
+        // The anchor is a synthetic key, whose one lock stands for the whole pack.
+        let anchor = self.state()?.locks.request_pack_anchor(&keys[0], self.start_ts());
+        let request = || {
+            Body::RowLocks(RowLocksRequest {
+                start_ts: self.start_ts().0,
+                action: RowLocksAction::Pack as i32,
+                keys: std::iter::once(&anchor).chain(keys).cloned().collect(),
+                mode: mode as i32,
+                granted: Some(scope.into()),
+                ..RowLocksRequest::default()
+            })
+        };
+
+        let client = self.client();
+        let (route, reply) = client.call(&keys[0], client.new_operation_deadline(), request).await?;
+        if response_of!(reply, RowLocks)?.held {
+            self.state()?.locks.replace_with_pack(anchor, keys, scope);
+            return Ok(true);
+        }
+        self.state()?.locks.cancel_request(&anchor);
+        Ok(keys.iter().all(|key| route.region.range.contains(key)))
+    }
 }
 
 impl Client {
     /// Checks that a pack (many shared row locks held as one) is still valid in every region that its key range spans.
-    /// Fails with [`Error::Conflict`] if one of those regions has had another leader since the locks were granted.
+    /// Fails with [`Error::Conflict`] if one of those regions has lost its part.
     pub(in crate::client) async fn verify_packed_shared_locks(
         &self,
         start_ts: Timestamp,
@@ -65,10 +79,17 @@ impl Client {
         deadline: Deadline,
     ) -> Result<(), Error> {
         let Some(mut rest) = anchor.pack_range.as_deref().cloned() else { return Ok(()) };
-        let request = |_: KeyRange| {
+        let request = |part: KeyRange| {
             let action = RowLocksAction::Check as i32;
             let granted = anchor.grant_region_and_term.map(Into::into);
-            Body::RowLocks(RowLocksRequest { start_ts: start_ts.0, action, granted, ..RowLocksRequest::default() })
+            let pack = Some(Box::new(PackPart { id: anchor.key.clone(), range: Some((&part).into()) }));
+            Body::RowLocks(RowLocksRequest {
+                start_ts: start_ts.0,
+                action,
+                granted,
+                pack,
+                ..RowLocksRequest::default()
+            })
         };
 
         let reverse = false;

@@ -2,8 +2,10 @@
 //!
 //! State: `held_locks` for one transaction, and `holders` for the client.
 //! Operations: `row_locks` and `skip_locked` take locks, `lock_heartbeat` and `lock_leases` keep them, and `release`
-//! gives them up. `locked_values`, `lock_packs` and `unlocked_inserts` save requests or memory.
+//! gives them up. `locked_values`, `lock_packs` and `unlocked_inserts` save requests or memory. `handover` serves
+//! the node's store when it gives a leadership away.
 
+mod handover;
 pub(super) mod held_locks;
 pub(super) mod holders;
 mod lock_heartbeat;

@@ -1,20 +1,26 @@
 //! Releases and weakens the row locks of a transaction.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, channel::oneshot, future::join_all};
 use proto::{
     StoreId, Timestamp,
-    wire::{RowLockMode, RowLocksAction, RowLocksRequest},
+    wire::{RowLockMode, RowLocksAction, RowLocksRequest, kv_request::Body},
 };
 
 use super::{held_locks::DowngradeRequest, row_locks::MAX_KEYS_PER_REQUEST};
 use crate::{
-    Client, LockPlace, LockRelease, Txn,
-    client::write::buffer::{BufferLookup, NEWEST_GENERATION},
+    Client, Error, LockPlace, LockRelease, Txn,
+    client::{
+        routing::{Backoff, Deadline},
+        write::buffer::{BufferLookup, NEWEST_GENERATION},
+    },
     runtime::critical_path::PathMark,
 };
+
+/// How long a release follows locks that may have moved. A planned move takes far less, and a statement may be waiting.
+const MOVED_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Txn {
     /// Releases the locks on `keys`, for rows that turned out not to be needed. Locks taken before `place` stay held.
@@ -108,15 +114,48 @@ impl Client {
         start_ts: Timestamp,
         rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
     ) {
-        for (store, request) in build_release_requests(start_ts, rows) {
-            self.spawn_row_locks_request(store, request);
-        }
+        drop(self.start_lock_release(start_ts, BTreeMap::from_iter(rows), DowngradeRequest::default()));
     }
 
     /// Releases row locks, and waits for the stores.
     pub(crate) async fn release_row_locks_and_wait(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
         let requests: Vec<_> = build_release_requests(start_ts, rows).collect();
-        join_all(requests.into_iter().map(|(store, request)| self.send_row_locks_request(store, request))).await;
+        join_all(requests.into_iter().map(|(store, request)| self.send_release(store, request))).await;
+    }
+
+    /// Sends a release or a downgrade to `store`, which was asked for the locks, or to wherever they have moved.
+    async fn send_release(&self, store: StoreId, request: RowLocksRequest) {
+        // A store that has stopped may not even refuse the connection, so it is not asked once another is known to lead.
+        let route = request.keys.first().and_then(|key| self.inner.region_map.read().locate(key));
+        if route.is_none_or(|route| route.store == store) {
+            let answer = self.send_row_locks_request(store, request.clone()).await;
+            if answer.is_some_and(|answer| !answer.may_have_moved) {
+                return;
+            }
+        }
+
+        if let Err(error) = Box::pin(self.send_release_to_leaders(request)).await {
+            tracing::debug!(%error, "row locks are left to expire");
+        }
+    }
+
+    /// Sends a release or a downgrade to the current leaders of its keys.
+    async fn send_release_to_leaders(&self, mut request: RowLocksRequest) -> Result<(), Error> {
+        let deadline = Deadline(self.inner.clock.now() + MOVED_RELEASE_TIMEOUT);
+        let mut backoff = Backoff::ROUTING;
+        let mut keys = std::mem::take(&mut request.keys);
+        keys.sort_unstable();
+
+        while !keys.is_empty() {
+            let route = self.locate(&keys[0], deadline).await?;
+            let keys_in_region = keys.partition_point(|key| route.region.range.contains(key)).max(1);
+            let body = Body::RowLocks(RowLocksRequest { keys: keys[..keys_in_region].to_vec(), ..request.clone() });
+            let attempt = self.send_once(&route, body, backoff.attempt_timeout(), deadline).await;
+            if self.reply_or_back_off(attempt, &mut backoff, deadline).await?.is_some() {
+                keys.drain(..keys_in_region);
+            }
+        }
+        Ok(())
     }
 
     /// Releases some row locks and downgrades others, and waits for the stores. The requests are sent even if the
@@ -160,7 +199,7 @@ impl Client {
         let client = self.clone();
         let (sender, receiver) = oneshot::channel();
         let task = async move {
-            join_all(requests.into_iter().map(|(store, request)| client.send_row_locks_request(store, request))).await;
+            join_all(requests.into_iter().map(|(store, request)| client.send_release(store, request))).await;
             let _ = sender.send(());
         };
         self.inner.spawner.spawn(task.boxed());

@@ -7,15 +7,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{
-    FutureExt,
-    future::{BoxFuture, Either, select, try_join, try_join_all},
-};
+use futures::future::{BoxFuture, Either, select, try_join, try_join_all};
 use proto::{
-    RegionId, StoreId, Term, Timestamp,
+    StoreId, Timestamp,
     wire::{
         self, KvRequest, LockRowsRequest, RequestHeader, RowLockMode, RowLockPolicy, RowLockStatus, RowLocksAction,
-        RowLocksRequest, kv_request::Body, kv_response,
+        RowLocksRequest, RowLocksResponse, kv_request::Body, kv_response,
     },
 };
 use raftstore::Instant;
@@ -41,9 +38,7 @@ const KEYS_PER_SPILL_CHECK: usize = 16 * MAX_KEYS_PER_REQUEST;
 /// Maximum bytes of the statement text that a lock request carries, for lock listings and deadlock reports.
 const MAX_STATEMENT_TEXT_BYTES: usize = 200;
 
-/// The timeout of one `Await` request, which tells deadlock detection that a transaction waits for others to end. If
-/// the store does not answer, the request is repeated after `TXN_WAIT_RETRY_PAUSE`.
-const TXN_WAIT_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause after a failed `Await` request, which tells deadlock detection that a transaction waits for others to end.
 const TXN_WAIT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The action for a row that another transaction has locked.
@@ -132,20 +127,18 @@ impl Txn {
     }
 
     /// Tells the deadlock detector that this transaction waits for the transactions `others` to end. The report lasts
-    /// while the future is polled. It goes through the store of `key`, a row that this transaction must have locked.
+    /// while the future is polled. It goes through the leader of `key`, a row that this transaction must have locked.
     ///
     /// The future completes only with an error, such as [`Error::Deadlock`] if this transaction is the victim.
     pub async fn wait_behind(&self, key: &Bytes, others: &[Timestamp], label: &Bytes) -> Error {
         let client = self.client().clone();
         loop {
-            let store = match self.state() {
-                Ok(state) => state.locks.store_of(key),
+            match self.state().map(|state| state.locks.mode(key)) {
+                Ok(Some(_)) => {}
+                Ok(None) => return Error::Aborted,
                 Err(error) => return error,
-            };
-            let Some(store) = store else { return Error::Aborted };
+            }
 
-            let header =
-                RequestHeader { deadline_ms: TXN_WAIT_REQUEST_TIMEOUT.as_millis() as u64, ..RequestHeader::default() };
             let request = RowLocksRequest {
                 start_ts: self.start_ts().0,
                 action: RowLocksAction::Await as i32,
@@ -155,16 +148,14 @@ impl Txn {
                 twin: self.same_session_txn_start_ts().0,
                 ..RowLocksRequest::default()
             };
-            let request = KvRequest { header: Some(header), body: Some(Body::RowLocks(request)) };
-
-            let answer = client.inner.rpc.call(store, request).await.map(|reply| reply.response.body);
-            match answer {
+            let answer = client.call(key, client.new_operation_deadline(), || Body::RowLocks(request.clone())).await;
+            match answer.map(|(_, reply)| reply.response.body) {
                 Ok(Some(kv_response::Body::RowLocks(answer))) => {
                     if let Some(refusal) = answer.error.map(KeyErrorClass::from) {
                         return unexpected_key_error(refusal);
                     }
                 }
-                // Deadlocks are not detected while the store is unreachable.
+                // Deadlocks are not detected while the row has no leader.
                 _ => client.inner.clock.sleep(TXN_WAIT_RETRY_PAUSE).await,
             }
         }
@@ -493,6 +484,7 @@ impl Txn {
         retry.deadline = client.new_operation_deadline();
         retry.snapshot_ts = response.snapshot_ts;
 
+        let scope = LockScope::from(&response);
         match response.error.map(KeyErrorClass::from) {
             None if response.waiting => Ok(Vec::new()),
             None if (1..=keys.len()).contains(&response.rows.len()) => {
@@ -501,7 +493,6 @@ impl Txn {
                     retry.max_keys_per_request = MAX_KEYS_PER_REQUEST;
                     retry.resolve_state = LockResolveState::one_lock_at_a_time();
                 }
-                let scope = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
                 self.on_locks_granted(keys, scope, lock, lease_start, response.rows)
             }
             None => Err(unexpected_response_error("row lock")),
@@ -685,18 +676,23 @@ impl RowLockRetryState {
 }
 
 impl Client {
-    /// Sends a row lock request to a store in the background. If it is lost, the locks expire with their TTL.
-    pub(crate) fn spawn_row_locks_request(&self, store: StoreId, request: RowLocksRequest) {
-        let client = self.clone();
-        self.inner.spawner.spawn(async move { client.send_row_locks_request(store, request).await }.boxed());
-    }
-
-    pub(super) async fn send_row_locks_request(&self, store: StoreId, request: RowLocksRequest) {
+    /// Sends a row lock request to a store, once. Returns the answer, which is empty if the store has refused.
+    pub(super) async fn send_row_locks_request(
+        &self,
+        store: StoreId,
+        request: RowLocksRequest,
+    ) -> Option<RowLocksResponse> {
         let header = RequestHeader { deadline_ms: 1_000, ..RequestHeader::default() };
         let request = KvRequest { header: Some(header), body: Some(Body::RowLocks(request)) };
         match self.inner.rpc.call(store, request).await {
-            Ok(reply) => self.record_store_time(store, &reply),
-            Err(error) => tracing::debug!(%store, %error, "a store was not told about row locks"),
+            Ok(reply) => {
+                self.record_store_time(store, &reply);
+                Some(response_of!(reply, RowLocks).unwrap_or_default())
+            }
+            Err(error) => {
+                tracing::debug!(%store, %error, "a store was not told about row locks");
+                None
+            }
         }
     }
 
@@ -714,8 +710,8 @@ impl Client {
     }
 
     /// Asks the stores whether the row locks in the sorted list `locks` were held without interruption. Fails with
-    /// `Error::Conflict` if not. Each request names the Raft term in which the lock was granted, so that a lock that
-    /// was lost and granted again in a later term does not count.
+    /// `Error::Conflict` if not. Each request names the scope in which the lock was granted, so that a lock that was
+    /// lost and granted again in a later one does not count.
     pub(crate) async fn verify_row_locks(
         &self,
         start_ts: Timestamp,

@@ -8,10 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use proto::{
-    RegionId, Term,
-    wire::{LockRowsRequest, kv_request::Body, kv_response},
-};
+use proto::wire::{LockRowsRequest, kv_request::Body, kv_response};
 
 use super::row_locks::{LockedRow, MAX_KEYS_PER_REQUEST, RowLock};
 use crate::{
@@ -103,7 +100,7 @@ impl Txn {
         for key in &keys[response.rows.len()..] {
             self.state()?.locks.cancel_request(key);
         }
-        let scope = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
+        let scope = LockScope::from(&response);
         let rows = self.on_locks_granted(keys, scope, lock, lease_start, response.rows)?;
         self.keep_locked_values(keys, &rows, lock);
         Ok(Some(rows))

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::atomic::Ordering};
 use bytes::Bytes;
 use futures::future::{BoxFuture, OptionFuture, join, join_all};
 use proto::{
-    RegionId, StoreId, Term, Timestamp,
+    StoreId, Timestamp,
     wire::{LockRowsResponse, RegionLocks, RowLockMode, SpeculationRequest, kv_request::Body, kv_response},
 };
 use raftstore::Instant;
@@ -259,7 +259,7 @@ impl Speculation {
         if grant.rows.len() != keys.len() || grant.rows.iter().any(|row| row.skipped) {
             return None;
         }
-        let scope = LockScope { region: RegionId(grant.region_id), term: Term(grant.term) };
+        let scope = LockScope::from(&grant);
         let lease_start = mode_needs_lock_lease(lock.mode).then_some(sent_at);
         self.txn.on_locks_granted(keys, scope, lock, lease_start, grant.rows).ok().map(drop)
     }

@@ -17,31 +17,39 @@
 //!
 //! Row locks live only in the leader's memory. That is safe because they are never trusted alone. A prewrite checks
 //! that nothing was committed under its key since the lock's owner read it, and a lock without a write needs a lease or
-//! a check at commit ([`RowLocks::holds`]). Locks lost in a leader change only cost their owners a serialization
-//! failure (40001).
+//! a check at commit ([`RowLocks::holds`]). Locks that are lost with their leader only cost their owners a
+//! serialization failure (40001).
 //!
-//! A lock is therefore valid only in the region and Raft term in which it was granted (its [`LockScope`]). It survives
-//! a split, and can still be verified if this store is the new region's first leader. A check names the term of the
-//! grant, so that a lock that was lost and granted again in a later term does not pass.
+//! A lock is therefore valid only under the leader that has granted it (`scope`), or to which a planned move has handed
+//! it (`handover`, `grace`). A check names the scope of the grant, so that a lock that was lost and granted again in a
+//! later scope does not pass.
 //!
 //! An owner loses all its locks at its expiry time, unless a request or [`RowLocks::keep`] extends it. There is no
 //! timer: expired locks are removed when a later request finds them.
 
+mod grace;
+mod handover;
 mod packs;
+mod scope;
 mod wait_edges;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet, hash_map::Entry};
-use proto::{KeyRange, RegionId, Term, Timestamp, wire::RowLockMode};
+use proto::{Timestamp, wire::RowLockMode};
 use raftstore::Instant;
 use smallvec::SmallVec;
 
+pub(crate) use grace::MAX_HANDOVER_WAIT;
+pub use grace::{Arrival, GracePeriod, GracePeriods, HandoverState};
+pub use scope::{LockScope, LockTenure};
 pub use wait_edges::WaitEdge;
 
 /// Maximum number of rows that are locked or waited for on one store. Each takes about 200 bytes.
 pub const MAX_ROWS: usize = 1_000_000;
+/// The upper limit on the lock TTL that a caller requests.
+pub(crate) const MAX_LOCK_TTL: std::time::Duration = std::time::Duration::from_secs(60);
 /// How long a client may rely on a row lock after it has sent the request or a check. A commit needs a little over two
 /// round trips of this time. A longer lease would lengthen the pause of writes after a failover.
 pub(crate) const LOCK_LEASE_DURATION: std::time::Duration = std::time::Duration::from_millis(300);
@@ -59,31 +67,6 @@ const EXPIRY_SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_sec
 const CONTENDED_ROW_TXN_THRESHOLD: usize = 32;
 /// How often a contended row is checked for expired transactions. Checking at every waiter's poll would be costly.
 const CONTENDED_EXPIRY_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
-
-/// How many recent region splits a store remembers. If a split is forgotten, row locks granted before it can no longer
-/// be verified in the new region.
-const MAX_REMEMBERED_SPLITS: usize = 4096;
-
-/// The region and leader term in which a lock is valid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LockScope {
-    /// The region that contained the row when the lock was requested.
-    pub region: RegionId,
-    /// The term of the region's leader.
-    pub term: Term,
-}
-
-impl From<proto::wire::RowLockPlace> for LockScope {
-    fn from(scope: proto::wire::RowLockPlace) -> Self {
-        LockScope { region: RegionId(scope.region_id), term: Term(scope.term) }
-    }
-}
-
-impl From<LockScope> for proto::wire::RowLockPlace {
-    fn from(scope: LockScope) -> Self {
-        Self { region_id: scope.region.0, term: scope.term.0, version: 0 }
-    }
-}
 
 /// A transaction's request for a row lock.
 #[derive(Clone, Debug)]
@@ -160,8 +143,10 @@ struct RowLockState {
 struct LockHolder {
     owner: Timestamp,
     mode: RowLockMode,
-    /// The region and term in which the lock was first requested.
-    region_and_term: LockScope,
+    /// The scope since which the row has been held, or in which it is waited for.
+    since: LockScope,
+    /// The scope in which this store has granted or received the lock.
+    valid_in: LockScope,
 }
 
 #[derive(Debug)]
@@ -207,8 +192,6 @@ pub struct RowLocks {
     owners: BTreeMap<Timestamp, LockOwner>,
     packed_shared_locks: Vec<packs::SharedLockPack>,
     last_expiry_sweep_at: Instant,
-    /// This store's recent region splits, oldest first: the region and term of the parent, and of the new region.
-    recent_region_splits: VecDeque<(LockScope, LockScope)>,
 }
 
 /// Returns whether a lock in mode `held_mode` conflicts with another transaction's request for mode `requested_mode`
@@ -243,12 +226,12 @@ impl RowLocks {
     pub fn claim(
         &mut self,
         key: &Bytes,
-        scope: LockScope,
+        tenure: &LockTenure,
         request: LockRequest,
         now: Instant,
         grants: &mut Vec<Grant>,
     ) -> AcquireOutcome {
-        self.claim_within(MAX_ROWS, key, scope, request, now, grants)
+        self.claim_within(MAX_ROWS, key, tenure, request, now, grants)
     }
 
     /// Like [`RowLocks::claim`], for a table that is full at `max_rows` rows.
@@ -256,7 +239,7 @@ impl RowLocks {
         &mut self,
         max_rows: usize,
         key: &Bytes,
-        scope: LockScope,
+        tenure: &LockTenure,
         request: LockRequest,
         now: Instant,
         grants: &mut Vec<Grant>,
@@ -265,14 +248,14 @@ impl RowLocks {
         self.release_owner_if_expired(request.owner, now, grants);
 
         let LockRequest { owner, mode, until, label, twin, downgrades } = request;
-        let claim = LockHolder { owner, mode, region_and_term: scope };
+        let claim = LockHolder::new(owner, mode, tenure.scope);
         let is_full = self.locks_by_key.len() >= max_rows;
         let outcome = match self.locks_by_key.entry(key.clone()) {
             Entry::Vacant(_) if is_full => return AcquireOutcome::Full,
             Entry::Vacant(entry) => entry.insert(RowLockState::default()).acquire_or_enqueue(claim),
             Entry::Occupied(_) => {
                 // This may remove the row, so it is looked up again.
-                self.remove_expired_from_row(key, Some(scope), now, grants);
+                self.remove_expired_from_row(key, Some(tenure), now, grants);
                 self.locks_by_key.entry(key.clone()).or_default().acquire_or_enqueue(claim)
             }
         };
@@ -286,15 +269,6 @@ impl RowLocks {
         entry.downgrade_count = entry.downgrade_count.max(downgrades);
         entry.keys.insert(key.clone());
         outcome
-    }
-
-    /// The transactions that hold a row of `range`, or wait for one.
-    pub fn owners_in(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
-        let rows = self.locks_by_key.iter().filter(|(key, _)| range.contains(key));
-        rows.flat_map(|(_, row)| row.holders.iter().chain(&row.wait_queue))
-            .map(|lock| lock.owner)
-            .chain(self.pack_owners(range))
-            .collect()
     }
 
     /// Takes the row lock away from `claimant` and gives it to the owner of `stored_lock`. `claimant` goes back to the
@@ -325,7 +299,7 @@ impl RowLocks {
 
         match row.holders.iter_mut().find(|lock| lock.owner == owner) {
             Some(lock) => lock.mode = mode,
-            None => row.holders.push(LockHolder { owner, mode, region_and_term: claim.region_and_term }),
+            None => row.holders.push(LockHolder::new(owner, mode, claim.valid_in)),
         }
 
         let entry = self.owners.entry(owner).or_insert_with(|| LockOwner::expiring_at(until));
@@ -336,7 +310,9 @@ impl RowLocks {
     /// Releases the owner's locks on `keys`, and cancels its waits for them. Returns the requests granted as a result.
     pub fn release<'k>(&mut self, owner: Timestamp, keys: impl IntoIterator<Item = &'k Bytes>) -> Vec<Grant> {
         let mut grants = Vec::new();
+        let mut part_anchors = Vec::new();
         for key in keys {
+            part_anchors.extend(self.anchors_of_pack_parts(owner, key));
             let Some(entry) = self.owners.get_mut(&owner) else { break };
             if entry.keys.remove(key) {
                 if entry.keys.is_empty() {
@@ -345,7 +321,12 @@ impl RowLocks {
                 self.remove_holders_and_waiters(key, |lock| lock.owner == owner, &mut grants);
             }
         }
+
         // A pack (many shared locks held as one) ends with the lock that stands for it, which may be among `keys`.
+        for anchor in &part_anchors {
+            self.remove_owner_key(owner, anchor);
+            self.remove_holders_and_waiters(anchor, |lock| lock.owner == owner, &mut grants);
+        }
         self.drop_released_lock_packs(owner);
         grants
     }
@@ -441,15 +422,6 @@ impl RowLocks {
         }
     }
 
-    /// Returns when the last lease on a row of `range` ends.
-    pub fn leases_end(&self, range: &KeyRange) -> Instant {
-        self.owners_in(range)
-            .iter()
-            .filter_map(|owner| Some(self.owners.get(owner)?.last_lock_lease_end))
-            .max()
-            .unwrap_or_default()
-    }
-
     /// Releases all locks of the transaction `owner` if they have expired. A late keep-alive must not revive them,
     /// because other transactions may have written the rows since.
     fn release_owner_if_expired(&mut self, owner: Timestamp, now: Instant, grants: &mut Vec<Grant>) {
@@ -468,52 +440,41 @@ impl RowLocks {
         key: &[u8],
         owner: Timestamp,
         mode: RowLockMode,
-        scope: LockScope,
+        tenure: &LockTenure,
         now: Instant,
     ) -> Option<Timestamp> {
         // The row may be in a pack: many shared locks held as one, which have no entries in `locks_by_key`.
-        if let Some((packer, _)) = self.blocking_pack(key, owner, mode, scope, now) {
+        if let Some((packer, _)) = self.blocking_pack(key, owner, mode, tenure, now) {
             return Some(packer);
         }
         let others = self.locks_by_key.get(key)?.holders.iter().filter(|lock| lock.owner != owner);
-        let mut others = others.filter(|lock| conflicts(lock.mode, mode) && !lock.is_stale(scope));
+        let mut others = others.filter(|lock| conflicts(lock.mode, mode) && lock.is_valid(key, tenure));
         others.find(|lock| self.is_owner_alive(lock.owner, now)).map(|lock| lock.owner)
+    }
+
+    /// Returns the owner's lock on the row, unless it has expired.
+    fn lock_of(&self, key: &[u8], owner: Timestamp, now: Instant) -> Option<&LockHolder> {
+        let lock = self.locks_by_key.get(key)?.holders.iter().find(|lock| lock.owner == owner)?;
+        self.is_owner_alive(owner, now).then_some(lock)
     }
 
     /// Returns whether the owner holds the row's lock now. Unlike `holds`, it does not check that the lock was held
     /// without interruption.
-    pub fn holds_now(&self, key: &[u8], owner: Timestamp, scope: LockScope, now: Instant) -> bool {
-        let is_held = |lock: &LockHolder| lock.owner == owner && !lock.is_stale(scope);
-        self.locks_by_key.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_owner_alive(owner, now)
+    pub fn holds_now(&self, key: &[u8], owner: Timestamp, tenure: &LockTenure, now: Instant) -> bool {
+        self.lock_of(key, owner, now).is_some_and(|lock| lock.is_valid(key, tenure))
     }
 
-    /// Returns whether `owner` still holds the row lock that it was granted in the region and Raft term `scope`.
+    /// Returns whether `owner` has held the row lock without interruption since it was granted in the scope `grant`.
     ///
-    /// The lock may be older than that: a split can come between its request and the answer, which is then repeated.
-    pub fn holds(&self, key: &[u8], owner: Timestamp, scope: LockScope, now: Instant) -> bool {
-        let is_held = |lock: &LockHolder| lock.owner == owner && self.continues(lock.region_and_term, scope);
-        self.locks_by_key.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_owner_alive(owner, now)
+    /// The lock may be older than that: a move can come between its request and the answer, which is then repeated.
+    pub fn holds(&self, key: &[u8], owner: Timestamp, grant: LockScope, tenure: &LockTenure, now: Instant) -> bool {
+        self.lock_of(key, owner, now)
+            .is_some_and(|lock| lock.is_valid(key, tenure) && lock.since.reaches_back_to(grant))
     }
 
-    /// Records that the region `child` was split off `parent`, which this store leads. `child.term` is the term of the
-    /// new region's first leader.
-    pub fn split(&mut self, parent: LockScope, child: LockScope) {
-        if self.recent_region_splits.len() == MAX_REMEMBERED_SPLITS {
-            self.recent_region_splits.pop_front();
-        }
-        self.recent_region_splits.push_back((parent, child));
-    }
-
-    /// Returns whether row locks are still valid in `current_scope`, a region and term, if they were granted in
-    /// `grant_scope`. They are if the two are equal, or if `current_scope` descends from `grant_scope` only through
-    /// splits on this store.
-    pub fn continues(&self, grant_scope: LockScope, mut current_scope: LockScope) -> bool {
-        let mut splits = self.recent_region_splits.iter().rev();
-        while current_scope != grant_scope {
-            let Some((parent, _)) = splits.find(|(_, child)| *child == current_scope) else { return false };
-            current_scope = *parent;
-        }
-        true
+    /// Returns whether `owner` holds or waits for each of `keys`, validly or not.
+    pub fn has_entries(&self, owner: Timestamp, keys: &[Bytes]) -> bool {
+        self.owners.get(&owner).is_some_and(|entry| keys.iter().all(|key| entry.keys.contains(key)))
     }
 
     /// Returns the number of rows that are held or waited for.
@@ -530,17 +491,17 @@ impl RowLocks {
         self.owners.get(&owner).is_some_and(|entry| entry.locks_expire_at > now)
     }
 
-    /// Removes a row's expired holders and waiters. If `scope` gives the current region and Raft term, this also
-    /// removes the locks granted in other terms. Waiters from other terms stay queued.
+    /// Removes a row's expired holders and waiters. With a `tenure`, this also removes the locks that are not valid
+    /// in it. Waiters from earlier scopes stay queued.
     fn remove_expired_from_row(
         &mut self,
         key: &Bytes,
-        scope: Option<LockScope>,
+        tenure: Option<&LockTenure>,
         now: Instant,
         grants: &mut Vec<Grant>,
     ) {
         let Some(row) = self.locks_by_key.get_mut(key) else { return };
-        let is_stale = |lock: &LockHolder| scope.is_some_and(|scope| lock.is_stale(scope));
+        let is_stale = |lock: &LockHolder| tenure.is_some_and(|tenure| !lock.is_valid(key, tenure));
         // The check is costly for a row with many waiters, so it is rate-limited, unless a holder is from another term.
         let is_crowded = row.holders.len() + row.wait_queue.len() > CONTENDED_ROW_TXN_THRESHOLD;
         if is_crowded
@@ -563,9 +524,11 @@ impl RowLocks {
 
         row.holders.retain(|lock| !void_holders.contains(&lock.owner));
         row.wait_queue.retain(|lock| !void_waiters.contains(&lock.owner));
-        // The remaining waiters will be granted the row in the current term.
-        for request in &mut row.wait_queue {
-            request.region_and_term = scope.unwrap_or(request.region_and_term);
+        // The remaining waiters will be granted the row in the current scope.
+        if let Some(tenure) = tenure {
+            for request in &mut row.wait_queue {
+                request.renew_request(tenure.scope);
+            }
         }
 
         // A holder that has lost its lock may still wait for an upgrade, and then keeps its entry for the row.
@@ -646,10 +609,20 @@ impl RowLocks {
 }
 
 impl LockHolder {
-    /// Returns whether the lock is from another Raft term of the current region `scope`, and therefore void. Terms of
-    /// different regions cannot be compared, so a lock from before a split or merge does not count as stale.
-    fn is_stale(&self, scope: LockScope) -> bool {
-        self.region_and_term.region == scope.region && self.region_and_term.term != scope.term
+    fn new(owner: Timestamp, mode: RowLockMode, scope: LockScope) -> Self {
+        LockHolder { owner, mode, since: scope, valid_in: scope }
+    }
+
+    /// Returns whether this lock on `key` still counts. Otherwise another leader may have given the row away.
+    fn is_valid(&self, key: &[u8], tenure: &LockTenure) -> bool {
+        tenure.continues(self.valid_in, |added_keys| added_keys.contains(key))
+    }
+
+    /// Lets a waiting request be granted in `scope`, unless it is from a later one.
+    fn renew_request(&mut self, scope: LockScope) {
+        if self.valid_in.precedes(scope) {
+            *self = LockHolder::new(self.owner, self.mode, scope);
+        }
     }
 }
 
@@ -671,7 +644,10 @@ impl RowLockState {
 
         // A repeated request keeps its position in the queue.
         match self.wait_queue.iter_mut().find(|lock| lock.owner == owner) {
-            Some(request) => request.mode = request.mode.max(mode),
+            Some(request) => {
+                request.mode = request.mode.max(mode);
+                request.renew_request(claim.valid_in);
+            }
             None => self.wait_queue.push(claim),
         }
         // Adding a request to the queue cannot make any other request grantable.
@@ -709,9 +685,9 @@ impl RowLockState {
     /// Moves a lock request from the queue to the holders.
     fn promote_to_holder(&mut self, mut claim: LockHolder) {
         self.wait_queue.retain(|lock| lock.owner != claim.owner);
-        // An upgraded lock retains the region and term of the original grant.
+        // An upgraded lock retains the scopes of the original grant.
         if let Some(position) = self.holders.iter().position(|lock| lock.owner == claim.owner) {
-            claim.region_and_term = self.holders.swap_remove(position).region_and_term;
+            claim = LockHolder { mode: claim.mode, ..self.holders.swap_remove(position) };
         }
         self.holders.push(claim);
     }
@@ -723,12 +699,17 @@ impl RowLockState {
 
 #[cfg(test)]
 mod tests {
+    use proto::{RegionId, Term};
+
     use super::*;
+
+    fn tenure() -> LockTenure {
+        LockTenure { scope: LockScope { region: RegionId(2), term: Term(1), version: 1 }, merges: Default::default() }
+    }
 
     #[test]
     fn a_short_list_of_locks_still_has_the_waits() {
         let now = Instant(std::time::Duration::ZERO);
-        let scope = LockScope { region: RegionId(2), term: Term(1) };
         let mut locks = RowLocks::default();
         for (owner, key) in [(1, "a"), (1, "b"), (1, "c"), (1, "z"), (2, "z")] {
             let request = LockRequest {
@@ -739,7 +720,7 @@ mod tests {
                 twin: Timestamp(0),
                 downgrades: 0,
             };
-            locks.claim(&Bytes::from(key), scope, request, now, &mut Vec::new());
+            locks.claim(&Bytes::from(key), &tenure(), request, now, &mut Vec::new());
         }
 
         let listed = Vec::from_iter(locks.list(3).into_iter().map(|lock| (lock.key[0], lock.waits_for)));
@@ -747,45 +728,8 @@ mod tests {
     }
 
     #[test]
-    fn a_place_continues_through_splits_but_through_no_election() {
-        let scope = |region, term| LockScope { region: RegionId(region), term: Term(term) };
-        let mut locks = RowLocks::default();
-        locks.split(scope(2, 9), scope(3, 6));
-        locks.split(scope(3, 6), scope(4, 6));
-        locks.split(scope(3, 8), scope(5, 6));
-
-        let current_scopes = [scope(2, 9), scope(3, 6), scope(4, 6), scope(2, 10), scope(3, 8), scope(5, 6)];
-        assert_eq!(
-            current_scopes.map(|current_scope| locks.continues(scope(2, 9), current_scope)),
-            [true, true, true, false, false, false]
-        );
-    }
-
-    #[test]
-    fn a_lock_that_was_requested_before_a_split_and_granted_after_it_is_held() {
-        let now = Instant(std::time::Duration::ZERO);
-        let scope = |region, term| LockScope { region: RegionId(region), term: Term(term) };
-        let request = || LockRequest {
-            owner: Timestamp(1),
-            mode: RowLockMode::Update,
-            until: now + std::time::Duration::from_secs(9),
-            label: Bytes::new(),
-            twin: Timestamp(0),
-            downgrades: 0,
-        };
-        let mut locks = RowLocks::default();
-        locks.claim(&Bytes::from("a"), scope(2, 9), request(), now, &mut Vec::new());
-        locks.split(scope(2, 9), scope(3, 6));
-        locks.claim(&Bytes::from("a"), scope(3, 6), request(), now, &mut Vec::new());
-
-        let grants = [scope(2, 9), scope(3, 6), scope(3, 7), scope(2, 8)];
-        assert_eq!(grants.map(|grant| locks.holds(b"a", Timestamp(1), grant, now)), [true, true, false, false]);
-    }
-
-    #[test]
     fn a_full_table_refuses_only_new_rows() {
         let now = Instant(std::time::Duration::ZERO);
-        let scope = LockScope { region: RegionId(2), term: Term(1) };
         let mut locks = RowLocks::default();
         let outcomes = [(1, "a"), (1, "b"), (1, "c"), (1, "b"), (2, "a")].map(|(owner, key)| {
             let request = LockRequest {
@@ -796,7 +740,7 @@ mod tests {
                 twin: Timestamp(0),
                 downgrades: 0,
             };
-            locks.claim_within(2, &Bytes::from(key), scope, request, now, &mut Vec::new())
+            locks.claim_within(2, &Bytes::from(key), &tenure(), request, now, &mut Vec::new())
         });
 
         use AcquireOutcome::{Full, Held, Waits};

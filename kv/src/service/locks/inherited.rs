@@ -1,48 +1,25 @@
-//! The row locks that outlast a region's leader: the lock leases that it hands over, and durable row locks.
+//! The row locks that outlast a region's leader: those that it hands over, and durable ones.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicBool, Ordering},
 };
 
 use parking_lot::{Mutex, RwLock};
-use proto::{KeyRange, Region, RegionId, Term};
-use raftstore::Instant;
+use proto::RegionId;
 use tokio::sync::Notify;
 
-use crate::concurrency::{memory_locks::LeadershipPeriod, row_locks::LockScope};
+use crate::concurrency::{memory_locks::LeadershipPeriod, row_locks::GracePeriods};
 
-/// Maximum number of handovers that a store remembers. A forgotten one costs its region a full grace period.
-const MAX_LEASE_HANDOVERS: usize = 1024;
-
-/// The time at which all leases end that other stores have granted on `range` before the leadership `scope`.
-pub(super) struct LeaseHandover {
-    pub(super) new_leadership: LockScope,
-    pub(super) range: KeyRange,
-    pub(super) leases_end: Instant,
-}
-
-/// The recent handovers of regions to this store.
+/// The handovers of row locks to and from a store.
 #[derive(Default)]
-pub(super) struct LockLeaseHandovers {
-    recent_handovers: Mutex<VecDeque<LeaseHandover>>,
-    pub(super) handover_arrived: Notify,
-}
-
-impl LockLeaseHandovers {
-    pub(super) fn record(&self, handover: LeaseHandover) {
-        let mut recent = self.recent_handovers.lock();
-        recent.truncate(MAX_LEASE_HANDOVERS - 1);
-        recent.push_front(handover);
-        self.handover_arrived.notify_waiters();
-    }
-
-    pub(super) fn inherited_leases_expiry(&self, region: &Region, term: Term) -> Option<Instant> {
-        let scope = LockScope { region: region.id, term };
-        let is_match =
-            |handover: &&LeaseHandover| handover.new_leadership == scope && handover.range.covers(&region.range);
-        self.recent_handovers.lock().iter().find(is_match).map(|handover| handover.leases_end)
-    }
+pub(super) struct Handovers {
+    /// Whoever changes them reads the clock under this mutex, and whoever waits reads it before. So a request that has
+    /// seen a grace period end cannot miss a change that was in time.
+    pub(super) grace_periods: Mutex<GracePeriods>,
+    pub(super) grace_shortened: Notify,
+    /// The regions whose keys this store is about to give away, or whose locks it has yet to deliver.
+    pub(super) moving_regions: Mutex<BTreeSet<RegionId>>,
 }
 
 /// The regions of a store that may have durable row locks.

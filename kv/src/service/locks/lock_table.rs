@@ -2,7 +2,7 @@
 //! detector.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -14,17 +14,20 @@ use bytes::Bytes;
 use futures::channel::oneshot;
 use parking_lot::Mutex;
 use proto::{
-    KeyRange, RegionId, Timestamp,
+    KeyRange, Timestamp,
     wire::{self, RowLockMode},
 };
 use raftstore::Instant;
 
-use super::inherited::{DurableLockRegions, LockLeaseHandovers};
+use super::inherited::{DurableLockRegions, Handovers};
 use crate::{
     Clock, Pd, Spawn, Supervise,
     concurrency::{
         deadlock::{Deadlock, report_pause},
-        row_locks::{AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, StoredLock, WaitEdge, Waiter},
+        row_locks::{
+            AcquireOutcome, GracePeriods, Grant, LockRequest, LockScope, LockTenure, RowLocks, StoredLock, WaitEdge,
+            Waiter,
+        },
     },
     service::LockWaitCounts,
     storage::mvcc::Lock,
@@ -38,7 +41,7 @@ pub(crate) struct RowLockTable {
     /// Whether a task is reporting waits to PD.
     is_reporting_waits: AtomicBool,
     pub(super) lock_wait_stats: LockWaitCounts,
-    pub(super) lease_handovers: LockLeaseHandovers,
+    pub(super) handovers: Handovers,
     pub(crate) durable_lock_regions: DurableLockRegions,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
@@ -50,9 +53,22 @@ struct LockTableState {
     locks: RowLocks,
     waiters: BTreeMap<(Timestamp, Bytes), WaiterHandle>,
     last_waiter_id: u64,
-    /// The regions whose row locks are being drained for a leader transfer (`quiesce.rs`). Each has the start timestamp
-    /// of the youngest transaction that may still lock rows there.
-    draining_regions: BTreeMap<RegionId, Timestamp>,
+    /// The first and the last key of each `LocksToReleaseOnApply`, by its id.
+    pending_releases: BTreeMap<u64, [Bytes; 2]>,
+    last_release_id: u64,
+    /// The youngest transaction whose locks this process has handed over.
+    newest_moved_owner: Option<Timestamp>,
+}
+
+impl LockTableState {
+    fn release(&mut self, owner: Timestamp, keys: &[Bytes]) -> Vec<Grant> {
+        if !self.waiters.is_empty() {
+            for key in keys {
+                self.waiters.remove(&(owner, key.clone()));
+            }
+        }
+        self.locks.release(owner, keys)
+    }
 }
 
 /// The channel that wakes a waiting request.
@@ -74,8 +90,6 @@ pub(super) enum LockAttempt {
     Held,
     Waits(LockWaiter),
     Full,
-    /// The request must be repeated later, because the region's row locks are being drained for a leader transfer.
-    Gated,
     /// Another transaction has a conflicting lock on the row, as part of a group of merged shared locks
     /// (`SharedLockPack`). The caller must wait for the lock on this synthetic key, which stands for the group.
     Packed(Bytes),
@@ -93,8 +107,10 @@ pub(super) struct LockWaiter {
 /// Row locks to release once their transaction's proposal is applied.
 pub(crate) struct LocksToReleaseOnApply {
     lock_table: Arc<RowLockTable>,
+    id: u64,
     owner: Timestamp,
     keys: Vec<Bytes>,
+    is_applied: bool,
 }
 
 impl RowLockTable {
@@ -104,7 +120,7 @@ impl RowLockTable {
             locked_row_count: AtomicUsize::new(0),
             is_reporting_waits: AtomicBool::new(false),
             lock_wait_stats: Default::default(),
-            lease_handovers: Default::default(),
+            handovers: Default::default(),
             durable_lock_regions: Default::default(),
             pd,
             clock,
@@ -133,23 +149,19 @@ impl RowLockTable {
     pub(super) fn acquire_or_enqueue(
         self: &Arc<Self>,
         key: &Bytes,
-        scope: LockScope,
+        tenure: &LockTenure,
         request: LockRequest,
     ) -> LockAttempt {
         let now = self.clock.now();
         let waiter_key = (request.owner, key.clone());
         let attempt = self.update_and_wake_granted(|state, grants| {
-            // While the region's locks are drained for a leader transfer, only the older transactions may take more.
-            if state.draining_regions.get(&scope.region).is_some_and(|youngest| request.owner > *youngest) {
-                return LockAttempt::Gated;
-            }
             // The row may be in another transaction's pack (many shared locks held as one). Its anchor key stands for
             // it.
-            if let Some((_, anchor)) = state.locks.blocking_pack(key, request.owner, request.mode, scope, now) {
+            if let Some((_, anchor)) = state.locks.blocking_pack(key, request.owner, request.mode, tenure, now) {
                 return LockAttempt::Packed(anchor.clone());
             }
 
-            match state.locks.claim(key, scope, request, now, grants) {
+            match state.locks.claim(key, tenure, request, now, grants) {
                 AcquireOutcome::Held => LockAttempt::Held,
                 AcquireOutcome::Full => LockAttempt::Full,
                 AcquireOutcome::Waits => {
@@ -176,27 +188,52 @@ impl RowLockTable {
         attempt
     }
 
-    /// The transactions that hold a row of `range`, or wait for one.
-    pub(super) fn holders_and_waiters_in_range(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
-        let now = self.clock.now();
+    /// Returns whether a write of keys in `range` is in flight that will release row locks.
+    pub(super) fn has_pending_release(&self, range: &KeyRange) -> bool {
+        let overlaps =
+            |[first, last]: &[Bytes; 2]| *last >= range.start && (*first < range.start || range.contains(first));
+        self.state.lock().pending_releases.values().any(overlaps)
+    }
+
+    /// Takes the locks of `range` out; see [`RowLocks::take_range`]. The requests that wait there are told to retry.
+    pub(super) fn take_range(&self, range: &KeyRange, tenure: &LockTenure, max_bytes: usize) -> wire::LockHandover {
         self.update_and_wake_granted(|state, _| {
-            state.locks.sweep(now);
-            state.locks.owners_in(range)
+            let handover = state.locks.take_range(range, tenure, max_bytes, self.clock.now());
+            state.waiters.retain(|(_, key), _| !range.contains(key));
+
+            let newest_owner = handover.owners.iter().map(|owner| Timestamp(owner.start_ts)).max();
+            state.newest_moved_owner = state.newest_moved_owner.max(newest_owner);
+            handover
         })
     }
 
-    /// One step in draining a region's row locks for a leader transfer. Blocks new locks for transactions that are
-    /// younger than all current lock owners. Returns `true` if the region has no owners left; then it blocks all new
-    /// locks.
-    pub(super) fn advance_lock_drain(&self, region: RegionId, range: &KeyRange) -> bool {
-        let mut state = self.state.lock();
-        let youngest = state.locks.owners_in(range).last().copied();
-        state.draining_regions.insert(region, youngest.unwrap_or(Timestamp::ZERO));
-        youngest.is_none()
+    /// Installs the locks of `handover` in `scope`, if there is room and `accept` agrees at the time that it is given.
+    pub(super) fn install(
+        &self,
+        handover: wire::LockHandover,
+        scope: LockScope,
+        accept: impl FnOnce(&mut GracePeriods, Instant) -> bool,
+    ) -> bool {
+        self.update_and_wake_granted(|state, grants| {
+            // Once the grace period has ended, no write may skip the mutex until the locks are in.
+            self.locked_row_count.fetch_add(1, Ordering::SeqCst);
+            let is_accepted = state.locks.has_room() && {
+                let mut grace_periods = self.handovers.grace_periods.lock();
+                accept(&mut grace_periods, self.clock.now())
+            };
+
+            if is_accepted {
+                *grants = state.locks.install(handover, scope, self.clock.now());
+            }
+            is_accepted
+        })
     }
 
-    pub(super) fn end_lock_drain(&self, region: RegionId) {
-        self.state.lock().draining_regions.remove(&region);
+    /// Returns whether a lock of `owner` that is not here may have been handed over by this process, or be on its way
+    /// to it.
+    pub(super) fn may_have_moved(&self, owner: Timestamp) -> bool {
+        let has_left = self.state.lock().newest_moved_owner >= Some(owner);
+        has_left || self.handovers.grace_periods.lock().expects_any(self.clock.now())
     }
 
     /// Transfers the in-memory row lock from the sender of `request` to the owner of `lock`, which turns out to be
@@ -240,24 +277,25 @@ impl RowLockTable {
         Some(WaitEdgeGuard(LockWaiter { table: self.clone(), txn_and_row_key: waiter_key, id, wake_receiver }))
     }
 
-    /// Releases the owner's locks on `keys`, and cancels its waits for them.
-    pub(crate) fn release(&self, owner: Timestamp, keys: &[Bytes]) {
+    /// Releases the owner's locks on `keys`, and cancels its waits for them. Returns whether all of them were here.
+    pub(crate) fn release(&self, owner: Timestamp, keys: &[Bytes]) -> bool {
         if self.locked_row_count.load(Ordering::SeqCst) == 0 {
-            return;
+            return false;
         }
         self.update_and_wake_granted(|state, grants| {
-            *grants = state.locks.release(owner, keys);
-            if !state.waiters.is_empty() {
-                for key in keys {
-                    state.waiters.remove(&(owner, key.clone()));
-                }
-            }
-        });
+            let has_all = state.locks.has_entries(owner, keys);
+            *grants = state.release(owner, keys);
+            has_all
+        })
     }
 
-    /// Weakens locks; see [`RowLocks::downgrade`].
-    pub(super) fn downgrade(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) {
-        self.update_and_wake_granted(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
+    /// Weakens locks; see [`RowLocks::downgrade`]. Returns whether all of them were here.
+    pub(super) fn downgrade(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) -> bool {
+        self.update_and_wake_granted(|state, grants| {
+            let has_all = state.locks.has_entries(owner, keys);
+            *grants = state.locks.downgrade(owner, keys, mode, number);
+            has_all
+        })
     }
 
     /// Merges the owner's shared row locks into one compact lock; see [`RowLocks::pack`]. `keys` starts with the
@@ -267,36 +305,53 @@ impl RowLockTable {
         owner: Timestamp,
         keys: &[Bytes],
         mode: RowLockMode,
-        grant_scope: LockScope,
+        grant: LockScope,
+        tenure: &LockTenure,
     ) -> bool {
         let now = self.clock.now();
         let Some(anchor_and_rows) = keys.split_first() else { return false };
-        self.update_and_wake_granted(|state, _| state.locks.pack(owner, anchor_and_rows, mode, grant_scope, now))
+        self.update_and_wake_granted(|state, _| state.locks.pack(owner, anchor_and_rows, mode, grant, tenure, now))
+    }
+
+    /// Starts a lease on the owner's locks, and runs `check`. No handover can come between the two.
+    pub(super) fn renew_lease_and_check(
+        &self,
+        owner: Timestamp,
+        check: impl FnOnce(&RowLocks, Instant) -> bool,
+    ) -> bool {
+        let mut state = self.state.lock();
+        let now = self.clock.now();
+        state.locks.start_lease(owner, now);
+        check(&state.locks, now)
     }
 
     pub(super) fn has_packed_shared_locks(&self, owner: Timestamp) -> bool {
         self.state.lock().locks.pack_owners(&KeyRange::default()).any(|packer| packer == owner)
     }
 
-    /// Returns a handle with which to release the owner's locks on `keys` once its write is applied. Returns `None` if
-    /// the store has no row locks at all.
+    /// Returns a handle with which to release the owner's locks on the sorted `keys` once its write is applied. Returns
+    /// `None` if the store has no row locks at all.
     pub(crate) fn release_on_apply(
         self: &Arc<Self>,
         owner: Timestamp,
         keys: &[Bytes],
     ) -> Option<LocksToReleaseOnApply> {
-        let has_locks = self.locked_row_count.load(Ordering::SeqCst) > 0;
-        has_locks.then(|| LocksToReleaseOnApply { lock_table: self.clone(), owner, keys: keys.to_vec() })
+        if self.locked_row_count.load(Ordering::SeqCst) == 0 {
+            return None;
+        }
+        let ends = [keys.first()?.clone(), keys.last()?.clone()];
+
+        let mut state = self.state.lock();
+        state.last_release_id += 1;
+        let id = state.last_release_id;
+        state.pending_releases.insert(id, ends);
+        Some(LocksToReleaseOnApply { lock_table: self.clone(), id, owner, keys: keys.to_vec(), is_applied: false })
     }
 
     /// Starts a lease on the owner's locks. Call it before the snapshot that confirms the leadership, so that a
     /// handover of the region cannot miss the lease.
     pub(super) fn start_lock_lease(&self, owner: Timestamp) {
         self.state.lock().locks.start_lease(owner, self.clock.now());
-    }
-
-    pub(super) fn latest_lease_expiry(&self, range: &KeyRange) -> Instant {
-        self.state.lock().locks.leases_end(range)
     }
 
     pub(super) fn extend_ttl(&self, owners: &[u64], until: Instant) {
@@ -314,41 +369,31 @@ impl RowLockTable {
         key: &[u8],
         owner: Timestamp,
         mode: RowLockMode,
-        scope: LockScope,
+        tenure: &LockTenure,
     ) -> Option<Timestamp> {
         if self.locked_row_count.load(Ordering::SeqCst) == 0 {
             return None;
         }
-        self.state.lock().locks.blocker(key, owner, mode, scope, self.clock.now())
+        self.state.lock().locks.blocker(key, owner, mode, tenure, self.clock.now())
     }
 
-    /// Returns whether the owner holds the locks on `keys` now. Unlike `txn_held_locks_continuously`, it does not check
+    /// Returns whether the owner holds the locks on `keys` now. Unlike `txn_held_lock_continuously`, it does not check
     /// that they were held without interruption.
-    pub(super) fn txn_holds_locks_now(&self, keys: &[Bytes], owner: Timestamp, scope: LockScope) -> bool {
+    pub(super) fn txn_holds_locks_now(&self, keys: &[Bytes], owner: Timestamp, tenure: &LockTenure) -> bool {
         let state = self.state.lock();
         let now = self.clock.now();
-        keys.iter().all(|key| state.locks.holds_now(key, owner, scope, now))
+        keys.iter().all(|key| state.locks.holds_now(key, owner, tenure, now))
     }
 
-    /// Returns whether the owner's locks on `keys` were held without interruption. `grant_scope` is the region and Raft
-    /// term in which they were granted.
-    pub(crate) fn txn_held_locks_continuously(
+    /// Returns whether the owner's lock on `key` was held without interruption since the scope `grant`.
+    pub(crate) fn txn_held_lock_continuously(
         &self,
-        keys: &[Bytes],
+        key: &[u8],
         owner: Timestamp,
-        grant_scope: LockScope,
-        current_scope: LockScope,
+        grant: LockScope,
+        tenure: &LockTenure,
     ) -> bool {
-        let state = self.state.lock();
-        let now = self.clock.now();
-        state.locks.continues(grant_scope, current_scope)
-            && keys.iter().all(|key| state.locks.holds(key, owner, grant_scope, now))
-    }
-
-    /// Records a region split, so that row locks granted in `parent` can be verified in `child`. See
-    /// [`RowLocks::split`].
-    pub(super) fn record_region_split(&self, parent: LockScope, child: LockScope) {
-        self.state.lock().locks.split(parent, child);
+        self.state.lock().locks.holds(key, owner, grant, tenure, self.clock.now())
     }
 
     pub(super) fn list_locks(&self, limit: usize) -> Vec<wire::RowLockStatus> {
@@ -491,7 +536,19 @@ impl Drop for LockWaiter {
 
 impl LocksToReleaseOnApply {
     /// Releases the locks. Call it once the proposal is applied.
-    pub(crate) fn release(self) {
-        self.lock_table.release(self.owner, &self.keys);
+    pub(crate) fn release(mut self) {
+        self.is_applied = true;
+        drop(self);
+    }
+}
+
+impl Drop for LocksToReleaseOnApply {
+    fn drop(&mut self) {
+        self.lock_table.update_and_wake_granted(|state, grants| {
+            state.pending_releases.remove(&self.id);
+            if self.is_applied {
+                *grants = state.release(self.owner, &self.keys);
+            }
+        });
     }
 }

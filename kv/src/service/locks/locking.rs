@@ -1,4 +1,4 @@
-//! Handles row lock requests: locking and reading rows, checking that locks are still held, and releasing them.
+//! Handles the requests that lock and read rows.
 //!
 //! ```text
 //!   request each row lock, waiting in its queue ─► latches ─► snapshot ─► newest versions ─► reply, release latches
@@ -31,11 +31,10 @@ use std::{
 use bytes::Bytes;
 use futures::future::{Either, select};
 use proto::{
-    Timestamp,
+    Region, Term, Timestamp,
     wire::{
         CommitRequest, KeyError, LockRowsRequest, LockRowsResponse, LockedRow, RegionError, RowLockMode, RowLockPolicy,
-        RowLocked, RowLocksAction, RowLocksRequest, RowLocksResponse, TooManyRowLocks, key_error::Kind,
-        kv_response::Body,
+        RowLocked, TooManyRowLocks, key_error::Kind, kv_response::Body,
     },
 };
 use raftstore::RegionSnapshot;
@@ -43,24 +42,20 @@ use raftstore::RegionSnapshot;
 use super::lock_table::{LockAttempt, WakeReason};
 use crate::{
     Reply, Service,
-    concurrency::row_locks::{LockRequest, LockScope, MAX_ROWS, WaitEdge, Waiter, mode_needs_lock_lease},
-    planted::Planted,
+    concurrency::row_locks::{
+        LockRequest, LockScope, LockTenure, MAX_LOCK_TTL, MAX_ROWS, WaitEdge, Waiter, mode_needs_lock_lease,
+    },
     service::{
         LockWaitCounts,
         read::get::MAX_PAGE_BYTES,
         request::{RequestContext, check_keys_in_region, reply_with_body},
+        state::SharedServiceState,
     },
     storage::mvcc::{Lock, MvccError, Reader, WriteKind, spilled::OwnWrite},
 };
 
 /// Maximum number of rows in one request.
 const MAX_LOCK_KEYS: usize = 4096;
-/// Maximum number of locks that a store returns when asked to list them. It exceeds a session's advisory locks, which
-/// sort before the rows of tables. `pg_stat_activity` asks for the list too, so it must stay cheap.
-const MAX_LISTED_LOCKS: usize = 25_000;
-/// When a transaction waits for many others to end, only this many are reported to deadlock detection. A deadlock with
-/// one of the rest is found later, once some of the reported transactions have ended.
-const MAX_AWAITED_TXNS: usize = 1_000;
 /// How long a row lock request waits for another transaction's prewrite on the row to be resolved. After that, the
 /// client is told to resolve it.
 const MAX_WAIT_FOR_PREWRITE: Duration = Duration::from_millis(50);
@@ -68,9 +63,9 @@ const MAX_WAIT_FOR_PREWRITE: Duration = Duration::from_millis(50);
 /// transaction's prewritten lock. During this time, the waiter's client checks whether the transaction is alive.
 const SPILLED_ROW_LOCK_TTL: Duration = Duration::from_secs(2);
 /// The longest wait of one request. The caller then repeats it.
-const MAX_LOCK_WAIT: Duration = Duration::from_millis(500);
-/// The upper limit on the lock TTL that a caller requests.
-const MAX_LOCK_TTL: Duration = Duration::from_secs(60);
+pub(super) const MAX_LOCK_WAIT: Duration = Duration::from_millis(500);
+/// The pause before a request is repeated that waits for a pack whose anchor has itself been taken for a packed row.
+const PACKED_ANCHOR_PAUSE: Duration = Duration::from_millis(2);
 
 /// The result of requesting the lock of one row.
 enum RowLockOutcome {
@@ -93,11 +88,19 @@ impl Service {
     }
 }
 
-pub(crate) fn region_and_term_of(snapshot: &RegionSnapshot) -> LockScope {
-    LockScope { region: snapshot.region.id, term: snapshot.term }
+impl SharedServiceState {
+    /// Returns the tenure of this store as the leader of `region` in `term`.
+    pub(in crate::service) fn lock_tenure(&self, region: &Region, term: Term) -> LockTenure {
+        let scope = LockScope { region: region.id, term, version: region.epoch.version };
+        LockTenure { scope, merges: self.store.tenure(region.id).merges }
+    }
 }
 
 impl RequestContext<'_> {
+    pub(crate) fn tenure_of(&self, snapshot: &RegionSnapshot) -> LockTenure {
+        self.inner.lock_tenure(&snapshot.region, snapshot.term)
+    }
+
     pub(crate) async fn lock_rows(&self, mut request: LockRowsRequest) -> Result<Reply, RegionError> {
         let response = match request.limit {
             0 => self.lock_and_read(&mut request).await?,
@@ -132,6 +135,7 @@ impl RequestContext<'_> {
 
             response.region_id = step.region_id;
             response.term = step.term;
+            response.version = step.version;
             for key in &keys {
                 let row = &step.rows[request.keys.partition_point(|other| other < key)];
                 // The client follows a row that has moved, and locks it under its new key.
@@ -157,14 +161,15 @@ impl RequestContext<'_> {
 
         // Wait for the previous leader's lock leases. Then find the keys that need no row lock: those that the
         // requester has prewritten, and those without a committed row.
-        let (scope, own_keys, mut unlocked) = {
+        let (tenure, own_keys, mut unlocked) = {
             let snapshot = self.snapshot().await?;
             check_keys_in_region(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
             self.wait_for_inherited_lock_leases(&snapshot, keys).await?;
             self.detect_durable_locks(&snapshot);
-            match (self.own_prewritten_keys(&snapshot, request), self.absent_rows_locked_by_others(&snapshot, request))
-            {
-                (Ok(own_keys), Ok(absent_rows)) => (region_and_term_of(&snapshot), own_keys, absent_rows),
+            let tenure = self.tenure_of(&snapshot);
+            let own_keys = self.own_prewritten_keys(&snapshot, request);
+            match (own_keys, self.absent_rows_locked_by_others(&snapshot, &tenure, request)) {
+                (Ok(own_keys), Ok(absent_rows)) => (tenure, own_keys, absent_rows),
                 (Err(fault), _) | (_, Err(fault)) => return Ok(error_response(fault.into())),
             }
         };
@@ -175,16 +180,16 @@ impl RequestContext<'_> {
             let outcome = if own_keys.contains(key) {
                 // The requester's own prewrite locks the row, but may not have excluded KEY SHARE locks.
                 let has_key_share_holder = request.mode() >= RowLockMode::Update
-                    && self.inner.row_locks.blocking_txn(key, owner, request.mode(), scope).is_some();
+                    && self.inner.row_locks.blocking_txn(key, owner, request.mode(), &tenure).is_some();
                 if !has_key_share_holder {
                     continue;
                 }
-                Box::pin(self.wait_for_key_share_holders(key, scope, request)).await?
+                Box::pin(self.wait_for_key_share_holders(key, &tenure, request)).await?
             } else if unlocked.contains_key(key) {
                 continue;
             } else {
                 let max_wait = if ends_early { Duration::ZERO } else { MAX_LOCK_WAIT };
-                self.acquire_row_lock(key, scope, request, max_wait).await?
+                self.acquire_row_lock(key, &tenure, request, max_wait).await?
             };
 
             match outcome {
@@ -201,7 +206,7 @@ impl RequestContext<'_> {
             }
         }
 
-        self.read_granted_rows(request, scope, &unlocked, &own_keys).await
+        self.read_granted_rows(request, &tenure, &unlocked, &own_keys).await
     }
 
     /// Releases the row locks that this request has newly taken after `key`. Called when the request is blocked at
@@ -218,7 +223,7 @@ impl RequestContext<'_> {
     async fn read_granted_rows(
         &self,
         request: &LockRowsRequest,
-        scope: LockScope,
+        tenure: &LockTenure,
         unlocked: &BTreeMap<Bytes, LockedRow>,
         own_keys: &BTreeSet<Bytes>,
     ) -> Result<LockRowsResponse, RegionError> {
@@ -240,7 +245,7 @@ impl RequestContext<'_> {
             let conflict = Some((key.clone(), lock.start_ts));
             let waits = request.policy() == RowLockPolicy::Wait && lock.spilled.is_none() && last_conflict != conflict;
             let error = if waits {
-                match self.acquire_row_lock(&key, scope, request, MAX_WAIT_FOR_PREWRITE).await? {
+                match self.acquire_row_lock(&key, tenure, request, MAX_WAIT_FOR_PREWRITE).await? {
                     RowLockOutcome::Held => {
                         last_conflict = conflict;
                         continue;
@@ -283,6 +288,7 @@ impl RequestContext<'_> {
     fn absent_rows_locked_by_others(
         &self,
         snapshot: &RegionSnapshot,
+        tenure: &LockTenure,
         request: &mut LockRowsRequest,
     ) -> Result<BTreeMap<Bytes, LockedRow>, MvccError> {
         let owner = Timestamp(request.start_ts);
@@ -292,7 +298,7 @@ impl RequestContext<'_> {
         }
 
         for key in request.keys.iter().filter(|key| request.held.binary_search(key).is_err()) {
-            if self.inner.row_locks.blocking_txn(key, owner, request.mode(), region_and_term_of(snapshot)).is_none() {
+            if self.inner.row_locks.blocking_txn(key, owner, request.mode(), tenure).is_none() {
                 continue;
             }
 
@@ -315,14 +321,14 @@ impl RequestContext<'_> {
     async fn wait_for_key_share_holders(
         &self,
         key: &Bytes,
-        scope: LockScope,
+        tenure: &LockTenure,
         request: &LockRowsRequest,
     ) -> Result<RowLockOutcome, RegionError> {
         let row_locks = &self.inner.row_locks;
         let owner = Timestamp(request.start_ts);
-        let outcome = self.acquire_row_lock(key, scope, request, MAX_LOCK_WAIT).await?;
+        let outcome = self.acquire_row_lock(key, tenure, request, MAX_LOCK_WAIT).await?;
         let (RowLockOutcome::Held, Some(sharer)) =
-            (&outcome, row_locks.blocking_txn(key, owner, request.mode(), scope))
+            (&outcome, row_locks.blocking_txn(key, owner, request.mode(), tenure))
         else {
             return Ok(outcome);
         };
@@ -351,23 +357,24 @@ impl RequestContext<'_> {
     async fn acquire_row_lock(
         &self,
         key: &Bytes,
-        scope: LockScope,
+        tenure: &LockTenure,
         request: &LockRowsRequest,
         max_wait: Duration,
     ) -> Result<RowLockOutcome, RegionError> {
-        let anchor = match self.request_row_lock(key, scope, request) {
+        let anchor = match self.request_row_lock(key, tenure, request) {
             LockAttempt::Packed(anchor) => anchor,
             attempt => return self.wait_for_grant(attempt, key, request, max_wait).await,
         };
 
         // The pack's anchor is locked only to wait for the pack's end. The row itself must then be requested again.
-        let outcome = self.wait_for_grant(self.request_row_lock(&anchor, scope, request), key, request, max_wait).await;
+        let outcome =
+            self.wait_for_grant(self.request_row_lock(&anchor, tenure, request), key, request, max_wait).await;
         self.inner.row_locks.release(Timestamp(request.start_ts), &[anchor]);
         if matches!(outcome, Ok(RowLockOutcome::Held)) { Ok(RowLockOutcome::Waiting) } else { outcome }
     }
 
     /// Enters the request for `key` into the row lock table, without waiting. Its TTL also covers the longest wait.
-    fn request_row_lock(&self, key: &Bytes, scope: LockScope, request: &LockRowsRequest) -> LockAttempt {
+    fn request_row_lock(&self, key: &Bytes, tenure: &LockTenure, request: &LockRowsRequest) -> LockAttempt {
         let row_locks = &self.inner.row_locks;
         let clock = &self.inner.clock;
         let claim = LockRequest {
@@ -378,7 +385,7 @@ impl RequestContext<'_> {
             twin: Timestamp(request.twin),
             downgrades: request.downgrades,
         };
-        row_locks.acquire_or_enqueue(key, scope, claim)
+        row_locks.acquire_or_enqueue(key, tenure, claim)
     }
 
     /// Turns a lock attempt into an outcome. If the request is queued, follows its policy: gives up (NOWAIT, SKIP
@@ -396,8 +403,8 @@ impl RequestContext<'_> {
             LockAttempt::Full => {
                 return Ok(RowLockOutcome::Refused(Kind::TooManyRowLocks(TooManyRowLocks { limit: MAX_ROWS as u64 })));
             }
-            LockAttempt::Gated | LockAttempt::Packed(_) => {
-                clock.sleep(super::quiesce::INITIAL_POLL_INTERVAL).await;
+            LockAttempt::Packed(_) => {
+                clock.sleep(PACKED_ANCHOR_PAUSE).await;
                 return Ok(RowLockOutcome::Waiting);
             }
             // As in PostgreSQL, a request to lock an existing row skips the queue if it conflicts with no holder. A
@@ -465,9 +472,10 @@ impl RequestContext<'_> {
             self.await_with_deadline("waiting for latches", self.inner.latches.acquire(&keys_to_latch)).await?;
         let snapshot = self.snapshot().await?;
 
-        // If the term has changed, another store may have led in between, and the row locks are void.
+        // If the term has changed, another store may have led in between, and the row locks may be void.
+        let tenure = self.tenure_of(&snapshot);
         let row_locked_keys: Vec<Bytes> = held_keys.iter().filter(|key| !own_keys.contains(*key)).cloned().collect();
-        if !self.inner.row_locks.txn_holds_locks_now(&row_locked_keys, owner, region_and_term_of(&snapshot)) {
+        if !self.inner.row_locks.txn_holds_locks_now(&row_locked_keys, owner, &tenure) {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
         check_keys_in_region(&snapshot.region, held_keys.iter().map(|key| key.as_ref()))?;
@@ -501,8 +509,8 @@ impl RequestContext<'_> {
         self.queue_rows_for_caching(existing_rows.map(|(key, row)| (key, row.value.len())));
         self.release_temporary_row_locks(request, &rows);
 
-        let LockScope { region, term } = region_and_term_of(&snapshot);
-        Ok(Ok(LockRowsResponse { rows, region_id: region.0, term: term.0, ..Default::default() }))
+        let LockScope { region, term, version } = tenure.scope;
+        Ok(Ok(LockRowsResponse { rows, region_id: region.0, term: term.0, version, ..Default::default() }))
     }
 
     /// Gives the row lock of `key` to the transaction that has prewritten the row, so that the request queues behind
@@ -538,97 +546,6 @@ impl RequestContext<'_> {
         if !keys.is_empty() {
             self.inner.row_locks.release(Timestamp(request.start_ts), &keys);
         }
-    }
-
-    /// Serves the requests about row locks that take no new ones. The response's `held` is false only if a check
-    /// or a packing has failed.
-    pub(crate) async fn manage_held_row_locks(&self, request: RowLocksRequest) -> Result<Reply, RegionError> {
-        let answer =
-            |is_held| Ok(reply_with_body(Body::RowLocks(RowLocksResponse { held: is_held, ..Default::default() })));
-        let owner = Timestamp(request.start_ts);
-        match request.action() {
-            RowLocksAction::Release => {
-                // The releasing transaction may have read these rows, so their next writer must commit after it. To
-                // ensure that, treat the release as a latest-version read of each row (`newest.rs`).
-                for key in &request.keys {
-                    self.inner.concurrency.newest_read_tracker().record_read(key);
-                }
-                if self.inner.row_locks.has_packed_shared_locks(owner) {
-                    self.inner.concurrency.newest_read_tracker().record_read_of_all_keys();
-                }
-                self.inner.row_locks.release(owner, &request.keys);
-            }
-            RowLocksAction::Pack => {
-                let grant_scope = request.granted.unwrap_or_default().into();
-                return answer(self.inner.row_locks.pack_shared_locks(
-                    owner,
-                    &request.keys,
-                    request.mode(),
-                    grant_scope,
-                ));
-            }
-            RowLocksAction::Downgrade => {
-                self.inner.row_locks.downgrade(owner, &request.keys, request.mode(), request.downgrades)
-            }
-            RowLocksAction::List => {
-                let locks = self.inner.row_locks.list_locks(MAX_LISTED_LOCKS);
-                return Ok(reply_with_body(Body::RowLocks(RowLocksResponse { locks, ..Default::default() })));
-            }
-            RowLocksAction::Await => return Ok(self.wait_for_txns(request).await),
-            RowLocksAction::Keep => {
-                if let Some(handover) = request.handover {
-                    self.record_lease_handover(handover);
-                }
-                let ttl = Duration::from_millis(request.ttl_ms).min(MAX_LOCK_TTL);
-                self.inner.row_locks.extend_ttl(&request.transactions, self.inner.clock.now() + ttl);
-            }
-            RowLocksAction::Check => {
-                // The lease begins before the snapshot, so that a handover of the region cannot miss it.
-                self.inner.row_locks.start_lock_lease(owner);
-                let snapshot = self.snapshot().await?;
-                check_keys_in_region(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
-
-                // A lock granted in another term does not count: another transaction may have held the row in between.
-                let grant_scope = LockScope::from(request.granted.unwrap_or_default());
-                if grant_scope.region != snapshot.region.id {
-                    // A new region serves before this store has recorded the split. That record ends its grace period.
-                    self.wait_for_inherited_lock_leases(&snapshot, &request.keys).await?;
-                }
-                let is_held = self.inner.row_locks.txn_held_locks_continuously(
-                    &request.keys,
-                    owner,
-                    grant_scope,
-                    region_and_term_of(&snapshot),
-                );
-                return answer(is_held || self.inner.planted_bug.has(Planted::TrustLostRowLocks));
-            }
-        }
-        answer(true)
-    }
-
-    /// Registers a wait for other transactions with deadlock detection, and answers after a while or at a deadlock.
-    async fn wait_for_txns(&self, request: RowLocksRequest) -> Reply {
-        let row_locks = &self.inner.row_locks;
-        let clock = &self.inner.clock;
-        let owner = Timestamp(request.start_ts);
-        let others: Vec<Timestamp> = request.transactions.into_iter().take(MAX_AWAITED_TXNS).map(Timestamp).collect();
-        let waiter = Waiter { label: request.label, twin: Timestamp(request.twin) };
-        let txn_wait = request.keys.first().and_then(|key| row_locks.register_txn_wait(owner, key, others, waiter));
-
-        let slice = (self.deadline.since(clock.now()) / 2).min(MAX_LOCK_WAIT);
-        let deadlock = match txn_wait {
-            // The transaction no longer holds the row, for example after a leader change. Sleep anyway, or the client
-            // would repeat the request in a tight loop.
-            None => {
-                clock.sleep(slice).await;
-                None
-            }
-            Some(mut txn_wait) => match select(pin!(txn_wait.wait_for_deadlock()), clock.sleep(slice)).await {
-                Either::Left((Some(deadlock), _)) => Some(KeyError { kind: Some(Kind::Deadlock(deadlock)) }),
-                Either::Left((None, _)) | Either::Right(_) => None,
-            },
-        };
-        reply_with_body(Body::RowLocks(RowLocksResponse { held: true, error: deadlock, ..Default::default() }))
     }
 }
 

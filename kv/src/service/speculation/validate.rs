@@ -16,7 +16,6 @@ use raftstore::{Instant, RegionSnapshot, Target};
 use super::recent_writes::WriteKeys;
 use crate::{
     RegionStore, Reply,
-    concurrency::row_locks::LockScope,
     planted::Planted,
     protocol::MAX_BARRIER_REGIONS,
     service::{
@@ -154,8 +153,9 @@ impl<'a> RequestContext<'a> {
         let (view, _) =
             self.inner.store.applied(&self.context_for_region(locks.region_id, locks.epoch)?.addressed_region)?;
         let request = locks.request.as_ref()?;
-        let scope = LockScope { region: view.region.id, term: view.term };
-        let blocker = |key| self.inner.row_locks.blocking_txn(key, Timestamp(request.start_ts), request.mode(), scope);
+        let tenure = self.inner.lock_tenure(&view.region, view.term);
+        let blocker =
+            |key| self.inner.row_locks.blocking_txn(key, Timestamp(request.start_ts), request.mode(), &tenure);
         Some(request.keys.iter().all(|key| blocker(key).is_none()))
     }
 

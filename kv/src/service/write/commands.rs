@@ -24,13 +24,13 @@ use crate::{
     Reply, SortedRun,
     concurrency::{
         memory_locks::{LeadershipPeriod, MemoryLockGuard},
-        row_locks::LockScope,
+        row_locks::{HandoverState, LockTenure},
     },
     planted::Planted,
     protocol::set_index_conflict_check_ts,
     runtime::critical_path::PathMark,
     service::{
-        locks::{lock_table::LocksToReleaseOnApply, locking::region_and_term_of},
+        locks::lock_table::LocksToReleaseOnApply,
         request::{BUSY_BACKOFF_MS, RequestContext, check_keys_in_region, reply_with_body},
         safe_point::PrewriteGuard,
     },
@@ -119,8 +119,8 @@ impl RequestContext<'_> {
 
         let (mode, memory_locks) = self.choose_prewrite_mode(&latched.snapshot, &keys, &request).await?;
         let owner = Timestamp(request.start_ts);
-        let scope = region_and_term_of(&latched.snapshot);
-        let blocker = |mutation: &Mutation| self.txn_blocking_mutation(mutation, owner, scope);
+        let tenure = self.tenure_of(&latched.snapshot);
+        let blocker = |mutation: &Mutation| self.txn_blocking_mutation(mutation, owner, &tenure);
         let evaluation =
             txn::prewrite(&self.prewrite_reader(&latched.snapshot, &keys, &request), &request, mode, &blocker);
         let (batch, response) = match evaluation {
@@ -214,16 +214,16 @@ impl RequestContext<'_> {
         &self,
         write: &Mutation,
         owner: Timestamp,
-        scope: LockScope,
+        tenure: &LockTenure,
     ) -> Option<Timestamp> {
         let row_locks = &self.inner.row_locks;
-        let is_lost = write.guard.is_some_and(|guard| {
-            !row_locks.txn_held_locks_continuously(std::slice::from_ref(&write.key), owner, guard.into(), scope)
-        });
+        let is_lost = write
+            .guard
+            .is_some_and(|guard| !row_locks.txn_held_lock_continuously(&write.key, owner, guard.into(), tenure));
         if is_lost {
             Some(Timestamp::ZERO)
         } else {
-            self.txn_blocking_row_write(&write.key, row_lock_mode_of(write.kind()), owner, scope)
+            self.txn_blocking_row_write(&write.key, row_lock_mode_of(write.kind()), owner, tenure)
         }
     }
 
@@ -234,11 +234,11 @@ impl RequestContext<'_> {
         key: &[u8],
         mode: RowLockMode,
         owner: Timestamp,
-        scope: LockScope,
+        tenure: &LockTenure,
     ) -> Option<Timestamp> {
         self.inner
             .row_locks
-            .blocking_txn(key, owner, mode, scope)
+            .blocking_txn(key, owner, mode, tenure)
             .or_else(|| self.conflicting_durable_lock_owner(key, mode))
     }
 
@@ -301,6 +301,8 @@ impl RequestContext<'_> {
         let owner = Timestamp(request.start_ts);
         let request = std::sync::Arc::new(request);
         let mut latched = self.latch_and_snapshot(&request.keys).await?;
+        // Row locks that arrived after their release would block their rows until they expire.
+        self.wait_for_handover(&request.keys, HandoverState::Announced).await?;
         let (batch, response) = txn::commit(&self.mvcc_reader(&latched.snapshot), &request)
             .unwrap_or_else(|fault| (Batch::default(), refuse(fault.into())));
 
@@ -311,8 +313,10 @@ impl RequestContext<'_> {
             latched.decided_commit_guard = Some(self.inner.decided_commits.register(request.clone()));
             self.inner.row_locks.release(owner, &request.keys);
             None
-        } else {
+        } else if response.error.is_none() {
             self.inner.row_locks.release_on_apply(owner, &request.keys)
+        } else {
+            None
         };
         self.propose_and_release_locks(latched, batch, None, row_lock_release).await?;
 
@@ -458,6 +462,9 @@ impl RequestContext<'_> {
         }
 
         let mut latched = self.latch_and_snapshot(keys).await?;
+        if ending_txn.is_some() {
+            self.wait_for_handover(keys, HandoverState::Announced).await?;
+        }
         let evaluation = evaluate(&self.mvcc_reader(&latched.snapshot));
         let (batch, response) = match evaluation {
             Ok(evaluation) => evaluation,
@@ -502,7 +509,7 @@ impl RequestContext<'_> {
     }
 
     /// Proposes a command's batch, unless it is empty. Holds the latches and in-memory locks until the outcome is
-    /// known, and releases the row locks only if the batch was applied.
+    /// known, and releases the row locks only if the batch was applied or is empty.
     pub(super) async fn propose_and_release_locks(
         &self,
         latched: LatchedSnapshot,
@@ -511,7 +518,13 @@ impl RequestContext<'_> {
         row_lock_release: Option<LocksToReleaseOnApply>,
     ) -> Result<(), RegionError> {
         if batch.is_empty() {
-            return Ok(());
+            let uses_row_locks = latched.prewritten_keys.is_some() || row_lock_release.is_some();
+            drop((memory_locks, latched));
+            // An earlier leader may have applied the write, and handed the row locks over before it learnt of that.
+            if let Some(row_lock_release) = row_lock_release {
+                row_lock_release.release();
+            }
+            return if uses_row_locks { self.refuse_if_moved() } else { Ok(()) };
         }
 
         // A key has at most one lock, so a run must give up each key whose lock the batch changes.

@@ -19,10 +19,7 @@ use crate::{
     Reply, SortedRun,
     feed::FeedQuery,
     planted::Planted,
-    service::{
-        locks::locking::region_and_term_of,
-        request::{RequestContext, reply_with_body},
-    },
+    service::request::{RequestContext, reply_with_body},
     storage::{
         codec,
         mvcc::{MvccError, Reader, durable_row_lock},
@@ -67,13 +64,13 @@ impl RequestContext<'_> {
         let is_paced = self.inner.must_pace_bulk_work(request.start_ts);
 
         let owner = Timestamp(request.start_ts);
-        let scope = region_and_term_of(&latched.snapshot);
+        let tenure = self.tenure_of(&latched.snapshot);
         // Mark the region before the lock is written, so that no request can skip the search for it.
         if request.mutations.iter().any(durable_row_lock::is_lock_mutation) {
-            self.inner.row_locks.durable_lock_regions.insert(scope.region);
+            self.inner.row_locks.durable_lock_regions.insert(tenure.scope.region);
         }
 
-        let blocker = |key: &[u8], mode| self.txn_blocking_row_write(key, mode, owner, scope);
+        let blocker = |key: &[u8], mode| self.txn_blocking_row_write(key, mode, owner, &tenure);
         let evaluation = {
             let reader = self.prewrite_reader(&latched.snapshot, keys, &request);
             match &request.sorted {

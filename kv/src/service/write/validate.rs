@@ -15,7 +15,6 @@ use crate::{
     concurrency::memory_locks::{ConcurrencyManager, InFlight},
     planted::Planted,
     service::{
-        locks::locking::region_and_term_of,
         read::spans::check_spans,
         request::{RequestContext, reply_with_body},
     },
@@ -117,8 +116,8 @@ impl RequestContext<'_> {
         }
         check_spans(&snapshot.region, &spans)?;
 
-        let scope = region_and_term_of(&latched.snapshot);
-        let blocker = |mutation: &Mutation| self.txn_blocking_mutation(mutation, owner, scope);
+        let tenure = self.tenure_of(&latched.snapshot);
+        let blocker = |mutation: &Mutation| self.txn_blocking_mutation(mutation, owner, &tenure);
         let evaluate = || {
             let reader = self.mvcc_reader(&snapshot);
             let (batch, response) = txn::prewrite(&reader, &request, PrewriteMode::OnePc(commit_ts), &blocker)?;
