@@ -12,7 +12,7 @@ use futures::{
 use kv::{Clock, Pd, PdError, RegionStore, Reply, Rpc, RpcError, Service, Spawn};
 use parking_lot::Mutex;
 use proto::{
-    Batch, Epoch, KeyRange, LogIndex, Region, RegionId, StoreId, Timestamp,
+    Batch, Epoch, KeyRange, LogIndex, Region, RegionId, StoreId, Term, Timestamp,
     wire::{self, FollowerProgress, KvRequest, RegionError, RegionStatus},
 };
 use raftstore::{
@@ -280,7 +280,12 @@ impl RegionStore for Replicas {
     }
 
     fn tenure(&self, region: RegionId) -> Tenure {
-        Tenure { elected_at: self.with_group(region, |group| group.elected_at), last_merge: None }
+        self.with_group(region, |group| Tenure {
+            elected_at: group.elected_at,
+            term: group.term,
+            previous_term: Term(group.term.0 - 1),
+            merges: Arc::default(),
+        })
     }
 
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {

@@ -30,6 +30,8 @@ pub const KNOWN_BUGS: &[KnownBug] = &[
     shows("speculation_under_lock", Planted::UnguardedReadUnderLock),
     shows("lock_lease", Planted::SkipGracePeriod),
     shows("lock_check", Planted::TrustLostRowLocks),
+    shows("handover_check", Planted::TrustLostHandover),
+    shows("handover_check", Planted::InstallLateHandover),
     shows("serializable", Planted::SkipValidation),
     shows("serializable", Planted::ValidateWithoutMaxTs),
     shows("newest_version", Planted::PassWritesInFlight),

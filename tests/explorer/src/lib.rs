@@ -6,10 +6,11 @@
 //!   reader   ─┘   in `world`     └─ PD        issues timestamps
 //! ```
 //!
-//! Nothing arrives by itself. A *step* delivers one message, lets one log entry commit, or is a *fault*; then all tasks
-//! run until they wait again. A *schedule* is a sequence of steps that ends all transactions. After it the remaining
-//! messages arrive, a last transaction reads all rows, and `isolation_checker` judges what the clients have seen. A
-//! panic and a run that does not end are violations too.
+//! Nothing arrives by itself. A *step* delivers one message, lets one log entry commit, transfers a leader, or is a
+//! *fault*; then all tasks run until they wait again. A *schedule* is a sequence of steps that ends all transactions.
+//! After it the remaining messages arrive, a last transaction reads all rows, and `isolation_checker` judges what the
+//! clients have seen. A panic and a run that does not end are violations too. So is a transaction that a transfer alone
+//! has made fail, or wait for a lock to expire.
 //!
 //! The simulator draws a few schedules of a large cluster from seeds. The explorer has no seed, and tries all
 //! schedules of its model within its [`Bounds`].
@@ -30,7 +31,7 @@
 //! # What it leaves out
 //!
 //! - Raft is a log whose entries commit in order, on both replicas at once. A leader learns at once that it is
-//!   deposed. There are no splits and no restarts.
+//!   deposed. There are no splits, merges and restarts.
 //! - A task runs from one wait to the next without interruption, so races between threads do not show.
 //! - A reply arrives in the step that produces it. So the replies to parallel requests come in the order of their
 //!   execution, and a reply ages no lease on its way.

@@ -1,6 +1,13 @@
 //! One run of a scenario: its actors, the steps that can come next, and the verdict at its end.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures::{channel::oneshot, future::poll_fn};
 use isolation_checker::{Guarantee, Outcome, Transaction, Verdict};
@@ -11,7 +18,7 @@ use proto::{
     Batch, KeyRange, StoreId,
     wire::{KvRequest, kv_request, kv_response},
 };
-use raftstore::engine::memory::MemoryEngine;
+use raftstore::{Target, engine::memory::MemoryEngine};
 
 use crate::{
     Scenario,
@@ -19,7 +26,7 @@ use crate::{
     executor::Executor,
     program::{Action, Mode, Program, Record, Session, create_rows},
     step::{Fault, LEASE_TIME, Step, TIMEOUT},
-    world::{Actor, ClientId, Content, Message, ROWS, STORES, Timer, World, index_of},
+    world::{Actor, ClientId, Content, Message, OLD_LEADER, ROWS, STORES, Timer, World, index_of},
 };
 
 /// A run with more steps counts as one that never ends.
@@ -49,6 +56,13 @@ pub struct Run {
     stores: [Store; 2],
     participants: Vec<Participant>,
     step_count: u64,
+    /// The regions that are still to be transferred, in order.
+    transfers: &'static [usize],
+    /// Whether an old leader is still at its handover.
+    is_handing_over: Arc<AtomicBool>,
+    has_had_fault: bool,
+    /// The time that has passed because someone has waited for it.
+    waited: Duration,
 }
 
 impl Run {
@@ -61,8 +75,19 @@ impl Run {
             let service = Service::new(replicas.clone(), host.clone(), host.clone(), host, None).plant(plant);
             Store { replicas, service }
         });
-        let mut run =
-            Run { scenario, plant, world, tasks: Executor::default(), stores, participants: Vec::new(), step_count: 0 };
+        let mut run = Run {
+            scenario,
+            plant,
+            world,
+            tasks: Executor::default(),
+            stores,
+            participants: Vec::new(),
+            step_count: 0,
+            transfers: scenario.transfers,
+            is_handing_over: Arc::default(),
+            has_had_fault: false,
+            waited: Duration::ZERO,
+        };
 
         let founder = run.connect(scenario.programs.len(), None);
         run.spawn(async move { create_rows(&founder).await.expect("the rows are created without faults") });
@@ -143,6 +168,12 @@ impl Run {
         steps
     }
 
+    /// Returns the scenario's next transfer, if it can happen now.
+    pub fn next_transfer(&self) -> Option<Step> {
+        let region = self.transfers.first().filter(|_| !self.is_handing_over.load(Ordering::SeqCst))?;
+        Some(Step::Transfer(*region))
+    }
+
     /// Returns the faults that can happen now.
     pub fn faults(&self) -> Vec<Fault> {
         let world = self.world.lock();
@@ -158,6 +189,10 @@ impl Run {
             if world.messages.iter().any(|message| is_entry_of(message, region)) {
                 faults.push(Fault::NewLeader { region, keeps_entries: true });
             }
+        }
+
+        if world.messages.iter().any(|sent| is_sent_by(sent, OLD_LEADER)) {
+            faults.push(Fault::Kill(OLD_LEADER));
         }
 
         // A client that has its answer may still owe the second phase.
@@ -176,10 +211,16 @@ impl Run {
         let is_progress = match step {
             Step::Deliver(index) => self.deliver(index),
             Step::Wait(time) => {
+                self.waited += time;
                 self.pass_time(time);
                 true
             }
+            Step::Transfer(region) => {
+                self.transfer(region);
+                true
+            }
             Step::Fault(fault) => {
+                self.has_had_fault = true;
                 self.inject(fault);
                 true
             }
@@ -309,6 +350,46 @@ impl Run {
         world.record_input(Actor::Client(client), input);
     }
 
+    /// Runs a planned transfer until its handover is in flight. The entries in flight commit, and their proposers do
+    /// not learn of it.
+    fn transfer(&mut self, region: usize) {
+        let (leader, target) = {
+            let mut world = self.world.lock();
+            world.record_input_of_all("transfer");
+            let group = &world.groups[region];
+            (group.leader, Target { region: group.region.id, epoch: group.region.epoch, term: None })
+        };
+        self.transfers = &self.transfers[1..];
+        self.is_handing_over.store(true, Ordering::SeqCst);
+
+        let service = self.stores[index_of(leader)].service.clone();
+        let client = self.connect(OLD_LEADER, None);
+        let is_handing_over = self.is_handing_over.clone();
+        let (report_election, elected) = oneshot::channel::<()>();
+        self.spawn(async move {
+            let election = async {
+                _ = elected.await;
+                Ok(())
+            };
+            if let Ok(leader_move) = service.begin_move(&client, &target).await {
+                _ = leader_move.transfer(STORES[1 - index_of(leader)], election).await;
+            }
+            is_handing_over.store(false, Ordering::SeqCst);
+        });
+
+        // Without its announcement a transfer does not begin, so that message arrives in this step.
+        let announcement = self.world.lock().messages.len();
+        self.run_tasks();
+        assert_eq!(self.world.lock().messages.len(), announcement + 1, "a transfer begins with its announcement");
+        self.deliver(announcement);
+        self.run_tasks();
+
+        let keeps_entries = true;
+        self.elect(region, keeps_entries);
+        self.run_tasks();
+        _ = report_election.send(());
+    }
+
     fn elect(&mut self, region: usize, keeps_entries: bool) {
         let entries = Vec::from_iter(self.world.lock().messages.extract_if(.., |message| is_entry_of(message, region)));
         for entry in entries.iter().filter(|_| keeps_entries) {
@@ -371,8 +452,19 @@ impl Run {
         panic!("the messages do not end");
     }
 
+    /// Checks that no transaction has noticed the transfers.
+    fn assert_undisturbed(&self) {
+        for Participant { program, record, .. } in &self.participants {
+            assert_eq!(record.lock().outcome, Outcome::Ok, "{} commits, because there was no fault", program.name);
+        }
+        assert!(self.waited < 2 * TIMEOUT, "nobody waits for a lock to expire, because there was no fault");
+    }
+
     /// Reads all rows once more, and judges what the clients have seen. The run must be over.
     pub fn verdict(&mut self) -> Verdict {
+        if !self.scenario.transfers.is_empty() && !self.has_had_fault {
+            self.assert_undisturbed();
+        }
         self.deliver_all();
         self.begin(AUDITOR);
         self.deliver_all();

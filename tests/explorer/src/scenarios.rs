@@ -40,6 +40,9 @@ pub struct Scenario {
     /// The isolation level that the history must have, together with the order of real time.
     pub(crate) level: Level,
     pub(crate) disabled_shortcuts: &'static [Shortcut],
+    /// The indexes of the regions whose leaders move, in order. If there are any, each transaction must commit in every
+    /// schedule without a fault.
+    pub(crate) transfers: &'static [usize],
     pub(crate) programs: &'static [Program],
     /// The bound of the short form, which takes seconds.
     reorderings: u8,
@@ -87,6 +90,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 1,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[
             client("writer 1", Statement, &[Append(&[1, 2])]),
             client("writer 2", Block, &[Append(&[1])]),
@@ -98,6 +102,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 0,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[WRITER, SECOND_WRITER, READER],
     },
     Scenario {
@@ -105,6 +110,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 1,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[WRITER, READER],
     },
     Scenario {
@@ -112,6 +118,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 1,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[WRITER, SECOND_WRITER],
     },
     Scenario {
@@ -119,6 +126,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 0,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[Shortcut::AsyncCommit],
+        transfers: &[],
         programs: &[WRITER, SECOND_WRITER, READER],
     },
     Scenario {
@@ -126,6 +134,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 1,
         level: Level::RepeatableRead,
         disabled_shortcuts: &[Shortcut::AsyncCommit],
+        transfers: &[],
         programs: &[WRITER, READER],
     },
     Scenario {
@@ -133,6 +142,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 0,
         level: Level::Serializable,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[
             client("writer 1", Statement, &[LockAndAppend(1), LockAndAppend(3)]),
             client("writer 2", Statement, &[LockAndAppend(3)]),
@@ -144,6 +154,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 2,
         level: Level::Serializable,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: FOREIGN_KEY,
     },
     Scenario {
@@ -151,6 +162,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 2,
         level: Level::Serializable,
         disabled_shortcuts: &[Shortcut::LockLease],
+        transfers: &[],
         programs: FOREIGN_KEY,
     },
     Scenario {
@@ -158,6 +170,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 1,
         level: Level::Serializable,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[
             on_node(0, client("writer 1", Serializable, &[Read(&[3]), Append(&[1])])),
             on_node(1, client("writer 2", Serializable, &[Read(&[1]), Append(&[3])])),
@@ -168,6 +181,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 1,
         level: Level::Serializable,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[
             on_node(0, client("writer 1", Serializable, &[Read(&[3]), Append(&[1])])),
             client("writer 2", Statement, &[Append(&[3])]),
@@ -179,6 +193,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 1,
         level: Level::Serializable,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[
             on_node(1, client("writer 1", Statement, &[AppendToFollowerRow(1)])),
             client("writer 2", Statement, &[LockAndAppend(1)]),
@@ -190,6 +205,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 2,
         level: Level::Serializable,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[
             on_node(1, client("writer 1", Speculative, &[LockAndAppend(1)])),
             client("writer 2", Statement, &[LockAndAppend(1)]),
@@ -200,6 +216,7 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 1,
         level: Level::Serializable,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[
             on_node(1, client("writer 1", Speculative, &[Lock(1, RowLockMode::KeyShare), LockAndAppend(3)])),
             client("writer 2", Block, &[LockAndAppend(1), ReadFresh(3)]),
@@ -210,6 +227,31 @@ pub const SCENARIOS: &[Scenario] = &[
         reorderings: 2,
         level: Level::Serializable,
         disabled_shortcuts: &[],
+        transfers: &[],
         programs: &[FOREIGN_KEY[0], on_node(1, client("writer 2", Speculative, &[LockAndAppend(1), ReadFresh(3)]))],
+    },
+    Scenario {
+        name: "handover_lease",
+        reorderings: 0,
+        level: Level::Serializable,
+        disabled_shortcuts: &[],
+        transfers: &[0],
+        programs: FOREIGN_KEY,
+    },
+    Scenario {
+        name: "handover_check",
+        reorderings: 0,
+        level: Level::Serializable,
+        disabled_shortcuts: &[Shortcut::LockLease],
+        transfers: &[0],
+        programs: FOREIGN_KEY,
+    },
+    Scenario {
+        name: "handover_and_back",
+        reorderings: 0,
+        level: Level::Serializable,
+        disabled_shortcuts: &[],
+        transfers: &[0, 0],
+        programs: &[client("writer 1", Statement, &[LockAndAppend(1)]), client("writer 2", Block, &[LockAndAppend(1)])],
     },
 ];

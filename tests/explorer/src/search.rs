@@ -179,6 +179,8 @@ impl Search {
         }
         extensions.sort_by_key(|extension| extension.reorderings);
 
+        // A transfer may come at any step, and any client may go on after it.
+        extensions.extend(run.next_transfer().map(|transfer| Prefix { last_client: None, ..extend(transfer) }));
         if prefix.faults < self.bounds.faults {
             let faults = prefix.faults + 1;
             extensions.extend(run.faults().into_iter().map(|fault| Prefix { faults, ..extend(Step::Fault(fault)) }));

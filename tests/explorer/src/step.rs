@@ -7,7 +7,7 @@ use proto::wire::{KvRequest, PrewriteRequest, kv_request::Body};
 
 use crate::{
     program::Program,
-    world::{Actor, ClientId, Content, Message, World},
+    world::{Actor, ClientId, Content, Message, OLD_LEADER, World},
 };
 
 /// Outlasts a lock lease and a new leader's grace period, but no timeout of a request.
@@ -22,6 +22,8 @@ pub enum Step {
     Deliver(usize),
     /// Time passes, because someone waits for it.
     Wait(Duration),
+    /// The leader of the region with this index gives way to the other store, and sends its row locks after it.
+    Transfer(usize),
     Fault(Fault),
 }
 
@@ -35,7 +37,7 @@ pub enum Fault {
     NewLeader { region: usize, keeps_entries: bool },
     /// Time passes while the messages stay in flight.
     Delay(Duration),
-    /// The client dies, with the messages that it has in flight.
+    /// The client dies, with the messages that it has in flight. For an old leader, that loses its handover.
     Kill(ClientId),
 }
 
@@ -48,6 +50,7 @@ impl Step {
         match self {
             Step::Deliver(index) => message(index),
             Step::Wait(time) => format!("{time:?} pass"),
+            Step::Transfer(region) => format!("region {} is transferred to the other store", REGION_NAMES[region]),
             Step::Fault(Fault::LoseReply(index)) => format!("FAULT: {}, and the reply is lost", message(index)),
             Step::Fault(Fault::Abandon(index)) => format!("FAULT: {} times out on its way", message(index)),
             Step::Fault(Fault::NewLeader { region, keeps_entries }) => {
@@ -55,13 +58,17 @@ impl Step {
                 format!("FAULT: region {} gets a new leader{entries}", REGION_NAMES[region])
             }
             Step::Fault(Fault::Delay(time)) => format!("FAULT: no message arrives for {time:?}"),
-            Step::Fault(Fault::Kill(client)) => format!("FAULT: {} dies", programs[client].name),
+            Step::Fault(Fault::Kill(client)) => format!("FAULT: {} dies", name_of(client, programs)),
         }
     }
 }
 
+fn name_of(client: ClientId, programs: &[Program]) -> &'static str {
+    if client == OLD_LEADER { "the old leader" } else { programs[client].name }
+}
+
 fn describe_message(Message { client, content }: &Message, programs: &[Program]) -> String {
-    let name = programs[*client].name;
+    let name = name_of(*client, programs);
     match content {
         Content::Timestamp { sender: Actor::Client(_), .. } => format!("{name} gets a timestamp"),
         Content::Timestamp { sender: Actor::Store(store), .. } => {
@@ -80,6 +87,7 @@ fn describe_request(request: &KvRequest) -> String {
         Body::Get(get) if is_for_follower => format!("read {} from the replica", rows(&get.keys)),
         Body::Get(get) => format!("read {}", rows(&get.keys)),
         Body::LockRows(lock) => format!("lock {} ({:?})", rows(&lock.keys), lock.mode()),
+        Body::RowLocks(locks) if locks.handover.is_some() => "hand the row locks over".to_owned(),
         Body::RowLocks(locks) => format!("row locks: {:?}", locks.action()),
         Body::Prewrite(prewrite) => describe_prewrite(prewrite),
         Body::Commit(commit) => format!("commit {}", rows(&commit.keys)),

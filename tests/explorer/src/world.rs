@@ -19,8 +19,10 @@ use raftstore::{Instant, ProposeError};
 pub const STORES: [StoreId; 2] = [StoreId(1), StoreId(2)];
 /// The rows. The first two lie in the first region.
 pub const ROWS: [Row; 4] = [1, 2, 3, 4];
-/// The clients of a scenario, and the one that writes the first rows and reads the last ones.
+/// The clients of a scenario, the one that writes the first rows and reads the last ones, and [`OLD_LEADER`].
 pub const MAX_CLIENTS: usize = 5;
+/// The client through which a store hands its row locks over.
+pub const OLD_LEADER: ClientId = MAX_CLIENTS - 1;
 
 /// The number of a row, which holds a list.
 pub type Row = u8;

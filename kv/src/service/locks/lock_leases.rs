@@ -63,7 +63,7 @@ impl SharedServiceState {
             }
 
             // A timer may round a very short pause down to none.
-            select(shortened, self.clock.sleep(remaining.max(Duration::from_millis(1)))).await;
+            _ = select(shortened, self.clock.sleep(remaining.max(Duration::from_millis(1)))).await;
         }
     }
 
