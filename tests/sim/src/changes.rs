@@ -4,13 +4,19 @@
 //! refused, lost or done. Correctness is checked by the workload, by the Raft invariant checker, and at the end by
 //! [`RegionChanger::settled`]: every store has exactly the replicas it should, ranges have no gaps, and replicas hold
 //! the same data.
+//!
+//! Half of the splits, merges and transfers of complete nodes hand their row locks over. The others lose them.
 
 mod verify;
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, Either, select};
+use futures::{
+    channel::oneshot,
+    future::{BoxFuture, Either, select},
+};
+use kv::LeaderMove;
 use proto::{Cf, LogIndex, PD_REGION, Peer, PeerId, PeerRole, Region, RegionId, StoreId};
 use raftstore::{
     AdminError, NewRegion, PeerChange, ReplicaStatus, StoreHandle, Target,
@@ -54,6 +60,8 @@ pub trait Stores: Send + Sync + 'static {
     fn nodes(&self) -> usize;
     /// Returns a node's store; `None` if the node is down.
     fn store(&self, node: usize) -> Option<StoreHandle>;
+    /// Returns a node's kv service and client; `None` if the node is down or has none.
+    fn kv(&self, node: usize) -> Option<(kv::Service, kv::Client)>;
     /// Returns the storage engine that holds a node's applied state.
     fn engine(&self, node: usize) -> MemoryEngine;
     /// Returns the simulated network.
@@ -66,6 +74,9 @@ impl<S: SystemUnderTest> Stores for Arc<Cluster<S>> {
     }
     fn store(&self, node: usize) -> Option<StoreHandle> {
         Cluster::store(self, node)
+    }
+    fn kv(&self, node: usize) -> Option<(kv::Service, kv::Client)> {
+        Cluster::kv(self, node)
     }
     fn engine(&self, node: usize) -> MemoryEngine {
         Cluster::engine(self, node)
@@ -156,11 +167,11 @@ impl RegionChanger {
         if rng.random_bool(0.45) {
             self.merge(led_regions, next_id, rng).await;
         } else {
-            self.split(led_regions, keys, next_id).await;
+            self.split(led_regions, keys, next_id, rng).await;
         }
     }
 
-    async fn split(&self, led_regions: &[LedRegion], keys: Vec<Bytes>, next_id: &mut u64) {
+    async fn split(&self, led_regions: &[LedRegion], keys: Vec<Bytes>, next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let inside = |led_region: &&LedRegion, key: &Bytes| {
             led_region.region.range.contains(key) && led_region.region.range.start != *key
         };
@@ -183,8 +194,15 @@ impl RegionChanger {
         }
 
         let store = led_region.store.clone();
-        let target = led_region.target();
-        self.run_and_count("splits", async move { store.split(&target, new_regions).await.map(drop) }).await;
+        let split = move |target: Target, leader_move: Option<LeaderMove>| async move {
+            let ids = Vec::from_iter(new_regions.iter().map(|new| new.id));
+            let split = store.split(&target, new_regions);
+            match leader_move {
+                Some(leader_move) => leader_move.split(&ids, split).await,
+                None => split.await.map(drop),
+            }
+        };
+        self.move_keys("splits", led_region, rng, split).await;
     }
 
     /// Merges a region into a neighbour. That needs both to have replicas on the same stores; if they do not, moves the
@@ -207,7 +225,14 @@ impl RegionChanger {
         let changes = colocation_changes(source, into, next_id);
         if changes.is_empty() {
             let into = Region::clone(into);
-            return self.run_and_count("merges", async move { store.merge(&target, &into).await.map(drop) }).await;
+            let merge = move |target: Target, leader_move: Option<LeaderMove>| async move {
+                let merge = store.merge(&target, &into);
+                match leader_move {
+                    Some(leader_move) => leader_move.merge(&into, merge).await,
+                    None => merge.await.map(drop),
+                }
+            };
+            return self.move_keys("merges", source, rng, merge).await;
         }
         self.run_and_count("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
@@ -258,13 +283,48 @@ impl RegionChanger {
         let to = led_region.region.peers[rng.random_range(0..led_region.region.peers.len())].store;
 
         let store = led_region.store.clone();
-        let target = led_region.target();
         let old = node_of(store.store());
         if rng.random_bool(0.5) {
             let within = rng.random_range(Duration::ZERO..DEAF_WITHIN_MAX);
             self.world.spawn(Owner::Harness, self.clone().drop_inbound_messages(old, within));
         }
-        self.run_and_count("hand-overs", async move { store.transfer_leader(&target, to).await }).await;
+        let transfer = move |target: Target, leader_move: Option<LeaderMove>| async move {
+            let transfer = store.transfer_leader(&target, to);
+            match leader_move {
+                Some(leader_move) => leader_move.transfer(to, transfer).await,
+                None => transfer.await,
+            }
+        };
+        self.move_keys("hand-overs", led_region, rng, transfer).await;
+    }
+
+    /// Runs a split, a merge or a transfer. If it is to hand row locks over, `change` gets the means for that.
+    async fn move_keys<F: Future<Output = Result<(), AdminError>> + Send + 'static>(
+        &self,
+        description: &'static str,
+        led_region: &LedRegion,
+        rng: &mut ChaCha8Rng,
+        change: impl FnOnce(Target, Option<LeaderMove>) -> F + Send + 'static,
+    ) {
+        let target = led_region.target();
+        let node = node_of(led_region.store.store());
+        let running = self.stores.kv(node).zip(self.world.owner(node));
+        let Some(((service, client), owner)) = running.filter(|_| rng.random_bool(0.5)) else {
+            return self.run_and_count(description, change(target, None)).await;
+        };
+
+        // The move is a task of its node, so that a crash can end it at any step.
+        let (report, outcome) = oneshot::channel();
+        self.world.spawn(owner, async move {
+            let outcome = match service.begin_move(&client, &target).await {
+                Ok(leader_move) => change(leader_move.target(), Some(leader_move)).await,
+                Err(error) => Err(error),
+            };
+            _ = report.send(outcome);
+        });
+        let outcome =
+            async { outcome.await.unwrap_or_else(|_| Err(AdminError::Unknown("the node has crashed".into()))) };
+        self.run_and_count(description, outcome).await;
     }
 
     /// Waits for `within`, and then drops all messages to `node` for `DEAF_FOR`. A leader that is transferring its

@@ -1,4 +1,4 @@
-//! Sends the two messages with which a store hands row locks to the next leader (`service/locks/handover.rs`).
+//! Sends the messages with which a store hands row locks to the next leader (`service/locks/handover.rs`).
 
 use proto::{
     StoreId,
@@ -13,6 +13,13 @@ impl Client {
         let action = RowLocksAction::Keep as i32;
         let request = RowLocksRequest { action, announcement: Some(successor), ..Default::default() };
         self.send_row_locks_request(store, request).await.is_some()
+    }
+
+    /// Tells `store` that the handover for `successor` will not come after all.
+    pub(crate) async fn withdraw_handover(&self, store: StoreId, successor: LockSuccessor) {
+        let action = RowLocksAction::Keep as i32;
+        let request = RowLocksRequest { action, withdrawal: Some(successor), ..Default::default() };
+        self.send_row_locks_request(store, request).await;
     }
 
     /// Sends `handover` to the leader of its keys, for as long as that one would wait for it.

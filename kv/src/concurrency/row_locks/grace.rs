@@ -105,7 +105,7 @@ impl GracePeriods {
         }
     }
 
-    /// Forgets the announcement of a handover that was refused.
+    /// Forgets the announcement of a handover that will not come, or was refused.
     pub fn withdraw(&mut self, arrival: Arrival) {
         if self.records.get(&arrival).is_some_and(|record| record.leases_end.is_none()) {
             self.records.remove(&arrival);

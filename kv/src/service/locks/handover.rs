@@ -34,7 +34,7 @@
 //!
 //! TiKV proposes its locks before a transfer. That would need a new format in the log, stop all grants for a Raft round
 //! before each move, and leave records that a second write must remove. It would also carry no queues. A message costs
-//! half a round trip, which passes while the successor commits its first entry. A store of cluster version 8 takes both
+//! half a round trip, which passes while the successor commits its first entry. A store of cluster version 8 takes these
 //! messages for empty heartbeats.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -142,6 +142,8 @@ impl LeaderMove {
         let view = self.service.inner.store.replica_view(self.region.id);
         if view.is_none_or(|view| view.term != self.tenure.scope.term) {
             self.hand_over(vec![(self.region.range.clone(), successor)]).await;
+        } else {
+            self.client.withdraw_handover(to, successor).await;
         }
         outcome
     }
@@ -159,7 +161,11 @@ impl LeaderMove {
             self.service.inner.expect_arrival(Arrival::Election(*region, initial_term));
         }
 
-        let parts = split.await?;
+        let parts = split.await.inspect_err(|_| {
+            for region in new_regions {
+                self.service.inner.give_up_arrival(Arrival::Election(*region, initial_term));
+            }
+        })?;
         let children = parts.iter().rev().filter(|part| part.id != self.region.id);
         let moves =
             Vec::from_iter(children.map(|child| (child.range.clone(), successor_by_election(child, initial_term))));
@@ -180,7 +186,10 @@ impl LeaderMove {
 
         let successor = LockSuccessor { region_id: into.id.0, version, term: view.term.0, is_merge: true };
         self.announce(leader.store, successor).await?;
-        merge.await?;
+        if let Err(error) = merge.await {
+            self.client.withdraw_handover(leader.store, successor).await;
+            return Err(error);
+        }
         self.hand_over(vec![(self.region.range.clone(), successor)]).await;
         Ok(())
     }
@@ -233,6 +242,12 @@ impl SharedServiceState {
         grace_periods.announce(arrival, self.clock.now());
     }
 
+    /// Undoes [`Self::expect_arrival`], unless the handover has been received.
+    pub(super) fn give_up_arrival(&self, arrival: Arrival) {
+        self.row_locks.handovers.grace_periods.lock().withdraw(arrival);
+        self.row_locks.handovers.grace_shortened.notify_waiters();
+    }
+
     /// Installs the locks of `handover`, if the leader of `snapshot` may. Returns whether it has.
     pub(super) fn receive_handover(&self, snapshot: &RegionSnapshot, handover: LockHandover) -> bool {
         let successor = handover.successor.unwrap_or_default();
@@ -250,10 +265,11 @@ impl SharedServiceState {
             });
         }
 
-        if !is_installed {
-            self.row_locks.handovers.grace_periods.lock().withdraw(arrival);
+        if is_installed {
+            self.row_locks.handovers.grace_shortened.notify_waiters();
+        } else {
+            self.give_up_arrival(arrival);
         }
-        self.row_locks.handovers.grace_shortened.notify_waiters();
         is_installed
     }
 

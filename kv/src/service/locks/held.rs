@@ -49,6 +49,9 @@ impl RequestContext<'_> {
         if let Some(successor) = request.announcement {
             self.inner.expect_arrival(successor.into());
         }
+        if let Some(successor) = request.withdrawal {
+            self.inner.give_up_arrival(successor.into());
+        }
         if let Some(handover) = request.handover {
             return Ok(self.inner.receive_handover(&self.snapshot().await?, *handover));
         }

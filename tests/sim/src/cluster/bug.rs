@@ -202,6 +202,10 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::TrustLostRowLocks),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::TrustLostHandover),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::InstallLateHandover),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::CheckLocksBeforeTimestamp),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::GcUnderReader),

@@ -63,6 +63,10 @@ pub trait SystemUnderTest: Send + Sync + Sized + 'static {
     ) -> BoxFuture<'static, Result<Self::Client, String>>;
     /// Returns the store of a running node, or `None` if the node has not started it yet.
     fn store(incarnation: &Self::Incarnation) -> Option<StoreHandle>;
+    /// Returns the kv service and client of a running node, or `None` if it has none.
+    fn kv(_: &Self::Incarnation) -> Option<(kv::Service, kv::Client)> {
+        None
+    }
 }
 
 struct Incarnation<S: SystemUnderTest> {
@@ -139,6 +143,11 @@ impl<S: SystemUnderTest> Cluster<S> {
     /// Returns a handle to a node's store; `None` if the node is down or has no store yet.
     pub fn store(&self, node: NodeIndex) -> Option<StoreHandle> {
         self.incarnation(node).and_then(|incarnation| S::store(&incarnation))
+    }
+
+    /// Returns a node's kv service and client; `None` if the node is down or has none.
+    pub fn kv(&self, node: NodeIndex) -> Option<(kv::Service, kv::Client)> {
+        self.incarnation(node).and_then(|incarnation| S::kv(&incarnation))
     }
 
     /// Returns a node's state engine.

@@ -284,6 +284,10 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
     fn store(incarnation: &NodeIncarnation) -> Option<StoreHandle> {
         incarnation.node.store().map(|_| incarnation.node.store_handle())
     }
+
+    fn kv(incarnation: &NodeIncarnation) -> Option<(kv::Service, kv::Client)> {
+        incarnation.node.kv_service().map(|service| (service.clone(), incarnation.node.client()))
+    }
 }
 
 /// Runs a node's store on simulation events instead of threads.

@@ -11,6 +11,7 @@
 //! - `SkipGracePeriod` and `CommitPastLockLease` in `kv`'s test `local::shared_keys`
 //! - `CheckLocksBeforeTimestamp`, `TrustUnlockedInsert` and `ShowUndecidedCommit` in `kv`'s test `local::row_locks`
 //! - the bugs of run locks in `runs.rs`, and in `kv`'s test `local::runs`
+//! - `TrustLostHandover` and `InstallLateHandover` in `handover.rs`
 //! - `ForgetDurableLocks` in `prepared.rs`
 //! - `ValidateBeforeLocks` and `SpeculateWithoutMaxTs` in `speculation.rs`
 //! - `TrustLeaderReads`, `KeepUnwantedLocks` and `IgnoreLockFilter` in `leader_reads.rs`

@@ -5,6 +5,7 @@ mod cron;
 mod exact_times;
 mod health;
 mod interrupted_waits;
+mod lock_handover;
 mod long_rows;
 mod may_stop;
 mod membership;
