@@ -61,6 +61,8 @@ pub struct Connection<'a, S> {
     ignore_till_sync: bool,
     /// Whether the last message sent was ReadyForQuery.
     at_rest: bool,
+    /// Whether the client has only prepared, described and closed statements since. asyncpg then sends no Sync.
+    has_only_prepared: bool,
     counters: &'a Counters,
     /// `None` if the client is connected to this node itself, so that the session cannot move.
     mobility: Option<Mobility<'a>>,
@@ -124,6 +126,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             phase,
             ignore_till_sync: false,
             at_rest: false,
+            has_only_prepared: true,
             counters,
             mobility: None,
         }
@@ -185,6 +188,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
 
         let kind = frame.kind();
         let is_extended = frame.is_extended();
+        self.has_only_prepared &= matches!(kind, b'P' | b'D' | b'C' | b'H');
         if kind == b'F' && !self.ignore_till_sync {
             return Box::pin(self.handle_function_call(frame)).await;
         }
@@ -246,8 +250,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn next_message(&mut self) -> Result<Frame, MessageError> {
         let at_rest = std::mem::take(&mut self.at_rest);
         let mut finished_statement = self.session.take_finished_statement();
-        let may_move = at_rest && self.mobility.is_some() && self.session.status() == TransactionStatus::Idle;
-        if may_move && let Some(occasion) = self.mobility.as_mut().and_then(|mobility| mobility.occasion(&self.session))
+        let may_move = self.may_move();
+        if may_move
+            && at_rest
+            && let Some(occasion) = self.mobility.as_mut().and_then(|mobility| mobility.occasion(&self.session))
         {
             Box::pin(self.try_move(occasion)).await?;
         }
@@ -297,8 +303,17 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         }
     }
 
+    /// Returns whether the session has an entry, and is between two transactions.
+    fn may_move(&self) -> bool {
+        self.mobility.is_some()
+            && self.has_only_prepared
+            && !self.ignore_till_sync
+            && self.session.status() == TransactionStatus::Idle
+    }
+
     /// Tries to move the session to another node. Fails with [`MessageError::Moved`] if it has moved.
     async fn try_move(&mut self, occasion: Occasion<'a>) -> Result<(), MessageError> {
+        self.write_notices();
         let Some(mobility) = &mut self.mobility else { return Ok(()) };
         if mobility.try_move(occasion, &mut self.session, self.stream).await? {
             return Err(MessageError::Moved);
@@ -592,6 +607,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
 
         self.stream.flush_before_read();
         self.at_rest = true;
+        self.has_only_prepared = true;
     }
 }
 
