@@ -42,7 +42,7 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
 }
 
 /// Moves the region's followers, or else hands its leadership to one that has moved. The former leader can then follow.
-/// A transfer on its own waits for the region's row locks, whereas one within a move would abort their transactions.
+/// A transfer on its own lets the new leader warm its caches first, which one within a move does not.
 fn scatter(scheduling_view: &SchedulingView<'_>, copysets: &mut Copysets, view: &RegionView) -> Option<Plan> {
     let unpinned = view.voters().filter(|peer| !is_pinned(scheduling_view, copysets, view, peer.store));
     let (leader, followers): (Vec<_>, Vec<_>) =

@@ -68,7 +68,7 @@ impl Client {
         self.inner.lock_heartbeat.txns_by_start_ts.lock().remove(&start_ts);
     }
 
-    /// Sends keep-alives for this client's row locks. `known_txns` has the transactions of the last call, and gets those
+    /// Sends this client's keep-alives. `known_txns` has the transactions of the last call, and gets those
     /// of this one. Returns `false` if no transaction is left.
     fn send_lock_heartbeats(&self, known_txns: &mut BTreeSet<Timestamp>) -> bool {
         let mut heartbeats = Vec::new();

@@ -125,7 +125,7 @@ impl Client {
 
     /// Sends a release or a downgrade to `store`, which was asked for the locks, or to wherever they have moved.
     async fn send_release(&self, store: StoreId, request: RowLocksRequest) {
-        // A store that has stopped may not even refuse the connection, so it is not asked once another is known to lead.
+        // A store that has stopped may not even refuse the connection, so it is not asked once another leads.
         let route = request.keys.first().and_then(|key| self.inner.region_map.read().locate(key));
         if route.is_none_or(|route| route.store == store) {
             let answer = self.send_row_locks_request(store, request.clone()).await;

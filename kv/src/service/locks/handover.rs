@@ -8,7 +8,7 @@
 //!
 //! # Why it is safe
 //!
-//! A handed lock counts as held without a break, so nobody else may have had its row in between. Three rules see to that:
+//! A handed lock counts as held without a break, so nobody else may have had its row in between:
 //!
 //! 1. The old leader takes the locks out only after it has stopped serving the keys. It answers no grant, check or
 //!    write without confirming its leadership afterwards, so the message has all that it has promised.
