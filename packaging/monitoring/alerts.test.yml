@@ -371,6 +371,10 @@ tests:
     input_series:
       - series: 'flaredb_certificate_expiry_timestamp_seconds{job="flaredb",instance="a",certificate="node"}'
         values: 600x10 stale _x29 8640000x20
+      - {series: 'up{job="flaredb",instance="a"}', values: 1x10 0x29 1x20}
+      - series: 'flaredb_certificate_expiry_timestamp_seconds{job="flaredb",instance="removed",certificate="node"}'
+        values: 600x5 stale
+      - {series: 'up{job="flaredb",instance="removed"}', values: 1x5 stale}
     alert_rule_test:
       - {alertname: FlareDBCertificateExpired, eval_time: 10m}
       - alertname: FlareDBCertificateExpired

@@ -284,9 +284,9 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires soon."
           description: Its log has the date, the file and how to renew it. The node needs no restart.
 
-      # An expired certificate fails the scrapes too, so this rule looks back.
+      # An expired certificate fails the scrapes too, so this rule looks back, for the targets that still exist.
       - alert: FlareDBCertificateExpired
-        expr: last_over_time(flaredb_certificate_expiry_timestamp_seconds[1d]) < time()
+        expr: last_over_time(flaredb_certificate_expiry_timestamp_seconds[1d]) < time() and on (job, instance) up
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -29,7 +29,15 @@ pub fn parse_network(text: &str) -> Result<IpNet, String> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Ok(address.to_canonical().into());
     }
-    text.parse().map_err(|_| "expected an IP address such as 10.0.0.5, or a network such as 10.0.0.0/24".to_owned())
+
+    match text.parse::<IpNet>() {
+        // No peer would be in it, because `Balancers::contains` takes each IPv4 address in its own form.
+        Ok(IpNet::V6(network)) if network.addr().to_ipv4_mapped().is_some() => {
+            Err("write a network of IPv4 in its own form, such as 10.0.0.0/24".to_owned())
+        }
+        Ok(network) => Ok(network),
+        Err(_) => Err("expected an IP address such as 10.0.0.5, or a network such as 10.0.0.0/24".to_owned()),
+    }
 }
 
 /// A listed peer has not sent a valid header. The text is for both the log and the client.
@@ -175,7 +183,7 @@ mod tests {
     fn only_addresses_and_networks_can_be_listed() {
         assert!(listing("10.0.0.0/24").contains("::ffff:10.0.0.9".parse().unwrap()));
         assert!(!listing("10.0.0.5").contains("10.0.0.6".parse().unwrap()));
-        for text in ["", "balancer.example", "10.0.0.0/33", "10.0.0.5:5432"] {
+        for text in ["", "balancer.example", "10.0.0.0/33", "10.0.0.5:5432", "::ffff:10.0.0.0/120"] {
             assert!(parse_network(text).is_err(), "{text}");
         }
     }
