@@ -8,11 +8,11 @@ use proto::{
 use crate::{Client, client::routing::Deadline, concurrency::row_locks::MAX_HANDOVER_WAIT};
 
 impl Client {
-    /// Tells `store` that a handover for `successor` will follow. Returns whether it has answered.
+    /// Tells `store` that a handover for `successor` will follow. Returns whether it has agreed.
     pub(crate) async fn announce_handover(&self, store: StoreId, successor: LockSuccessor) -> bool {
         let action = RowLocksAction::Keep as i32;
         let request = RowLocksRequest { action, announcement: Some(successor), ..Default::default() };
-        self.send_row_locks_request(store, request).await.is_some()
+        self.send_row_locks_request(store, request).await.is_some_and(|answer| answer.held)
     }
 
     /// Tells `store` that the handover for `successor` will not come after all.

@@ -10,6 +10,9 @@ use smallvec::SmallVec;
 
 use crate::concurrency::{latch, row_locks::LockScope};
 
+/// Stands for the stores of a pack, whose parts may lie anywhere after splits. No store has this id.
+pub(super) const EVERY_STORE: StoreId = StoreId(0);
+
 /// The committed values of locked rows at one snapshot.
 #[derive(Debug, Default)]
 pub(super) struct LockedValues {
@@ -183,18 +186,18 @@ impl HeldRowLocks {
         }
     }
 
-    /// Forgets the lock on `key` and its upgrades. Returns the store that it was requested from.
+    /// Forgets the lock on `key` and its upgrades. Returns the store that it was requested from, or [`EVERY_STORE`].
     fn remove(&mut self, key: &Bytes) -> Option<StoreId> {
         let row = self.locks_by_key.remove(key)?;
         self.keys_by_request_index.remove(&row.first_request_number);
-        self.pack_ranges_by_anchor.remove(key);
+        let is_pack = self.pack_ranges_by_anchor.remove(key).is_some();
         if !self.upgrades.is_empty() {
             let modes = (key.clone(), RowLockMode::Probe)..=(key.clone(), RowLockMode::KeyWrite);
             for upgrade in Vec::from_iter(self.upgrades.range(modes).map(|(upgrade, _)| upgrade.clone())) {
                 self.upgrades.remove(&upgrade);
             }
         }
-        Some(row.store)
+        Some(if is_pack { EVERY_STORE } else { row.store })
     }
 
     /// Returns the commit timestamp that the row had when it was locked. Returns `None` unless it is locked in `mode`

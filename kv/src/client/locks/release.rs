@@ -9,7 +9,10 @@ use proto::{
     wire::{RowLockMode, RowLocksAction, RowLocksRequest, kv_request::Body},
 };
 
-use super::{held_locks::DowngradeRequest, row_locks::MAX_KEYS_PER_REQUEST};
+use super::{
+    held_locks::{DowngradeRequest, EVERY_STORE},
+    row_locks::MAX_KEYS_PER_REQUEST,
+};
 use crate::{
     Client, Error, LockPlace, LockRelease, Txn,
     client::{
@@ -127,7 +130,9 @@ impl Client {
     async fn send_release(&self, store: StoreId, request: RowLocksRequest) {
         // A store that has stopped may not even refuse the connection, so it is not asked once another leads.
         let route = request.keys.first().and_then(|key| self.inner.region_map.read().locate(key));
-        if route.is_none_or(|route| route.store == store) {
+        if store == EVERY_STORE {
+            _ = Box::pin(self.broadcast_to_stores(Body::RowLocks(request.clone()))).await;
+        } else if route.is_none_or(|route| route.store == store) {
             let answer = self.send_row_locks_request(store, request.clone()).await;
             if answer.is_some_and(|answer| !answer.may_have_moved) {
                 return;

@@ -123,6 +123,12 @@ impl GracePeriods {
         true
     }
 
+    /// Returns whether a neighbour has announced a merge into `region`, whose epoch has `version`, that may still come.
+    pub fn expects_merge(&self, region: RegionId, version: u64, now: Instant) -> bool {
+        let mut later = self.records.range(Arrival::Merge(region, version + 1)..=Arrival::Merge(region, u64::MAX));
+        later.any(|(_, record)| record.leases_end.is_none() && now < record.noted_at + ANNOUNCEMENT_LIFETIME)
+    }
+
     /// Returns whether row locks may be on their way to this store.
     pub fn expects_any(&self, now: Instant) -> bool {
         self.last_announced_at.is_some_and(|announced_at| now < announced_at + RECORD_LIFETIME)

@@ -13,13 +13,16 @@ use proto::{
 };
 use raftstore::Instant;
 
-use super::{Grant, LOCK_LEASE_WITH_DRIFT, LockHolder, LockOwner, LockScope, LockTenure, MAX_LOCK_TTL, RowLocks};
+use super::{
+    Grant, LOCK_LEASE_WITH_DRIFT, LockHolder, LockOwner, LockScope, LockTenure, MAX_LOCK_TTL, RowLocks, overlaps,
+};
 
 /// More than the bytes of a lock, a pack or an owner in a message, apart from their keys, hashes and label.
 const ENTRY_BYTES: usize = 64;
 
 impl RowLocks {
-    /// Removes all locks of `range`, and returns those that were valid in `tenure`, with their queues.
+    /// Removes all locks of `range`, and returns those that were valid in `tenure`, with their queues. Takes
+    /// nothing if one of them is from a later scope.
     ///
     /// The result has at most `max_bytes`. The transactions with the most locks are left out for that, and its
     /// `grace_us` then covers their leases.
@@ -31,11 +34,18 @@ impl RowLocks {
         now: Instant,
     ) -> LockHandover {
         let mut handover = LockHandover { range: Some(range.into()), ..LockHandover::default() };
-        self.cut_packs(range, tenure, now, &mut handover);
+        let keys = self.keys_in(range);
+        let rows = keys.iter().filter_map(|key| self.locks_by_key.get(key));
+        // This store may lead the keys again, and must keep what it has promised since.
+        if rows
+            .flat_map(|row| row.holders.iter().chain(&row.wait_queue))
+            .any(|lock| tenure.scope.precedes(lock.valid_in))
+        {
+            return LockHandover { grace_us: LOCK_LEASE_WITH_DRIFT.as_micros() as u64, ..handover };
+        }
 
-        let mut rows = Vec::from_iter(self.locks_by_key.iter().filter(|(key, _)| range.contains(key)));
-        rows.sort_unstable_by_key(|(key, _)| *key);
-        for (key, row) in rows {
+        self.cut_packs(range, tenure, now, &mut handover);
+        for (key, row) in keys.iter().filter_map(|key| self.locks_by_key.get_key_value(key)) {
             let holders = row.holders.iter().map(|lock| (lock, Some(lock.since.into())));
             for (lock, since) in holders.chain(row.wait_queue.iter().map(|lock| (lock, None))) {
                 if lock.is_valid(key, tenure) && self.is_owner_alive(lock.owner, now) {
@@ -46,7 +56,7 @@ impl RowLocks {
         }
 
         self.add_owners(&mut handover, max_bytes, now);
-        self.clear_range(range);
+        self.clear_rows(keys);
         handover
     }
 
@@ -90,9 +100,17 @@ impl RowLocks {
         handover.packs.retain(|pack| !omitted.contains(&pack.owner));
     }
 
-    /// Removes all holders and waiters of the rows in `range`.
-    fn clear_range(&mut self, range: &KeyRange) {
-        for (key, row) in self.locks_by_key.extract_if(|key, _| range.contains(key)) {
+    /// Returns the rows of `range` that are held or waited for.
+    fn keys_in(&self, range: &KeyRange) -> BTreeSet<Bytes> {
+        let is_near = |owner: &&LockOwner| owner.key_bounds.as_ref().is_some_and(|bounds| overlaps(bounds, range));
+        let keys = self.owners.values().filter(is_near).flat_map(|owner| &owner.keys);
+        keys.filter(|key| range.contains(key)).cloned().collect()
+    }
+
+    /// Removes all holders and waiters of these rows.
+    fn clear_rows(&mut self, keys: BTreeSet<Bytes>) {
+        for key in keys {
+            let Some(row) = self.locks_by_key.remove(&key) else { continue };
             for lock in row.holders.iter().chain(&row.wait_queue) {
                 if let Some(owner) = self.owners.get_mut(&lock.owner) {
                     owner.keys.remove(&key);
@@ -107,7 +125,7 @@ impl RowLocks {
     /// Replaces the locks of the handover's range by its own, which become valid in `scope`. Returns the requests that
     /// are granted as a result.
     pub fn install(&mut self, handover: LockHandover, scope: LockScope, now: Instant) -> Vec<Grant> {
-        self.clear_range(&handover.range.unwrap_or_default().into());
+        self.clear_rows(self.keys_in(&handover.range.unwrap_or_default().into()));
         let mut grants = Vec::new();
         for owner in handover.owners {
             self.install_owner(owner, now, &mut grants);
@@ -118,7 +136,7 @@ impl RowLocks {
             let Some(owner) = self.owners.get_mut(&Timestamp(lock.owner)) else { continue };
             // Copy the key, so that it does not keep the whole message alive.
             let key = Bytes::copy_from_slice(&lock.key);
-            owner.keys.insert(key.clone());
+            owner.add_key(&key);
 
             let claim = LockHolder::new(Timestamp(lock.owner), lock.mode(), scope);
             let row = self.locks_by_key.entry(key).or_default();

@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet, hash_map::Entry};
-use proto::{Timestamp, wire::RowLockMode};
+use proto::{KeyRange, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
 use smallvec::SmallVec;
 
@@ -163,6 +163,8 @@ struct LockOwner {
     downgrade_count: u64,
     /// The rows that the owner holds or waits for.
     keys: HashSet<Bytes>,
+    /// The lowest and the highest key that `keys` has ever had. The move of a region skips owners that lie elsewhere.
+    key_bounds: Option<[Bytes; 2]>,
     /// Set while the transaction waits for other transactions to end, instead of for a row lock. Holds the locked row
     /// for which the wait is reported, and the start timestamps of the awaited transactions.
     blocking_txns: Option<(Bytes, Vec<Timestamp>)>,
@@ -178,7 +180,18 @@ impl LockOwner {
             same_session_txn_start_ts: Timestamp::ZERO,
             downgrade_count: 0,
             keys: HashSet::new(),
+            key_bounds: None,
             blocking_txns: None,
+        }
+    }
+
+    fn add_key(&mut self, key: &Bytes) {
+        self.keys.insert(key.clone());
+        match &mut self.key_bounds {
+            None => self.key_bounds = Some([key.clone(), key.clone()]),
+            Some([lowest, _]) if *key < *lowest => *lowest = key.clone(),
+            Some([_, highest]) if *key > *highest => *highest = key.clone(),
+            Some(_) => {}
         }
     }
 }
@@ -206,6 +219,11 @@ pub fn conflicts(held_mode: RowLockMode, requested_mode: RowLockMode) -> bool {
         Share => strong > Share,
         _ => true,
     }
+}
+
+/// Returns whether `range` has a key from `first` to `last`, both included.
+pub(crate) fn overlaps([first, last]: &[Bytes; 2], range: &KeyRange) -> bool {
+    *last >= range.start && (*first < range.start || range.contains(first))
 }
 
 /// Returns whether a lock in `mode` is granted with a lease. A lock for a write needs none: its prewrite checks the
@@ -267,7 +285,7 @@ impl RowLocks {
         entry.statement_text = label;
         entry.same_session_txn_start_ts = twin;
         entry.downgrade_count = entry.downgrade_count.max(downgrades);
-        entry.keys.insert(key.clone());
+        entry.add_key(key);
         outcome
     }
 
@@ -304,7 +322,7 @@ impl RowLocks {
 
         let entry = self.owners.entry(owner).or_insert_with(|| LockOwner::expiring_at(until));
         entry.locks_expire_at = entry.locks_expire_at.max(until);
-        entry.keys.insert(key.clone());
+        entry.add_key(key);
     }
 
     /// Releases the owner's locks on `keys`, and cancels its waits for them. Returns the requests granted as a result.

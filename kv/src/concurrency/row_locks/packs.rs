@@ -6,7 +6,7 @@
 //! lock. A request that conflicts with a pack waits for the anchor, so deadlocks are detected as usual.
 //!
 //! A split cuts a pack into *parts*, each with an anchor in its own region. The client knows only the first anchor, the
-//! pack's *id*. Its release ends all parts on that store, and parts on other stores expire after the transaction's end.
+//! pack's *id*. It sends the release of that to every store, where it ends all parts.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +92,7 @@ impl RowLocks {
             valid_in: tenure.scope,
         });
         if let Some(entry) = self.owners.get_mut(&owner) {
-            entry.keys.insert(anchor.clone());
+            entry.add_key(&anchor);
         }
         self.packed_shared_locks.push(SharedLockPack {
             owner,

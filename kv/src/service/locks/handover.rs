@@ -22,7 +22,7 @@
 //! would overtake their locks.
 //!
 //! The locks bring their leases along, so the grace period ends with the handover, except for read leases. A leader
-//! that is itself waiting for a handover begins no move before it has arrived.
+//! that is itself waiting for a handover begins no move before it has arrived, and a merge's target stays where it is.
 //!
 //! # How clients follow
 //!
@@ -44,7 +44,7 @@ use proto::{
     KeyRange, PD_REGION, Region, RegionId, StoreId, Term,
     wire::{LockHandover, LockSuccessor, RegionError},
 };
-use raftstore::{AdminError, Instant, RegionSnapshot, Role, Target};
+use raftstore::{AdminError, Instant, RegionSnapshot, ReplicaView, Role, Target};
 
 use crate::{
     Client, Service,
@@ -89,8 +89,7 @@ impl Service {
         let remaining_grace = inner.remaining_grace(target.region, &[], HandoverState::Received);
         let grace_end = inner.clock.now() + remaining_grace;
         let tenure = inner.lock_tenure(&view.region, view.term);
-        // A second move would send an empty handover, which could overtake the first.
-        if !inner.row_locks.handovers.moving_regions.lock().insert(target.region) {
+        if !inner.reserve_move(&view.region) {
             let message = format!("another change of {} is under way", target.region);
             return Err(RegionError { message, ..RegionError::server_busy("", BUSY_BACKOFF_MS) }.into());
         }
@@ -200,7 +199,7 @@ impl LeaderMove {
             return Ok(());
         }
         Err(AdminError::Refused(format!(
-            "{store} does not answer, and could not take the row locks of {}",
+            "{store} does not answer, or cannot take the row locks of {} now",
             self.region.id
         )))
     }
@@ -236,8 +235,32 @@ fn successor_by_election(region: &Region, term: Term) -> LockSuccessor {
 }
 
 impl SharedServiceState {
+    /// Notes that `region` is about to move. Returns `false` if another move involves it: a second handover would be
+    /// empty and could overtake the first, and a merge's source would miss the leader that it has named.
+    fn reserve_move(&self, region: &Region) -> bool {
+        let handovers = &self.row_locks.handovers;
+        let mut moving_regions = handovers.moving_regions.lock();
+        let expects_merge =
+            handovers.grace_periods.lock().expects_merge(region.id, region.epoch.version, self.clock.now());
+        !expects_merge && moving_regions.insert(region.id)
+    }
+
+    /// Notes an announcement. Returns `false` for a merge into a region that this store will not go on leading.
+    pub(super) fn accept_announcement(&self, successor: LockSuccessor) -> bool {
+        let region = RegionId(successor.region_id);
+        let moving_regions = self.row_locks.handovers.moving_regions.lock();
+        let leads = |view: Arc<ReplicaView>| view.role == Role::Leader && view.term.0 == successor.term;
+        if successor.is_merge
+            && (moving_regions.contains(&region) || !self.store.replica_view(region).is_some_and(leads))
+        {
+            return false;
+        }
+        self.expect_arrival(successor.into());
+        true
+    }
+
     /// Makes the grace period after `arrival` wait for a handover.
-    pub(super) fn expect_arrival(&self, arrival: Arrival) {
+    fn expect_arrival(&self, arrival: Arrival) {
         let mut grace_periods = self.row_locks.handovers.grace_periods.lock();
         grace_periods.announce(arrival, self.clock.now());
     }

@@ -4,7 +4,7 @@ use std::{pin::pin, time::Duration};
 
 use futures::future::{Either, select};
 use proto::{
-    Timestamp,
+    RegionId, Timestamp,
     wire::{
         KeyError, RegionError, RowLocksAction, RowLocksRequest, RowLocksResponse, key_error::Kind, kv_response::Body,
     },
@@ -13,7 +13,7 @@ use proto::{
 use super::locking::MAX_LOCK_WAIT;
 use crate::{
     Reply,
-    concurrency::row_locks::{HandoverState, LockScope, LockTenure, MAX_LOCK_TTL, Waiter},
+    concurrency::row_locks::{HandoverState, LockScope, MAX_LOCK_TTL, Waiter},
     planted::Planted,
     service::request::{RequestContext, check_keys_in_region, reply_with_body},
 };
@@ -30,7 +30,7 @@ fn response(is_held: bool) -> RowLocksResponse {
 }
 
 impl RequestContext<'_> {
-    /// Serves one request. The response's `held` is false only if a check, a packing or a handover has failed.
+    /// The response's `held` is false only if a check, a packing, an announcement or a handover has failed.
     pub(crate) async fn manage_held_row_locks(&self, request: RowLocksRequest) -> Result<Reply, RegionError> {
         let answer = match request.action() {
             RowLocksAction::Release | RowLocksAction::Downgrade => self.release_or_downgrade(&request).await?,
@@ -47,7 +47,13 @@ impl RequestContext<'_> {
 
     async fn keep_row_locks(&self, request: RowLocksRequest) -> Result<bool, RegionError> {
         if let Some(successor) = request.announcement {
-            self.inner.expect_arrival(successor.into());
+            if successor.is_merge {
+                // The merge would change the epoch for which the region's own handover is on its way.
+                let own_handover =
+                    self.inner.outwait_grace(RegionId(successor.region_id), &[], HandoverState::Announced);
+                self.await_with_deadline("waiting for the row locks of the previous leader", own_handover).await?;
+            }
+            return Ok(self.inner.accept_announcement(successor));
         }
         if let Some(successor) = request.withdrawal {
             self.inner.give_up_arrival(successor.into());
@@ -66,20 +72,15 @@ impl RequestContext<'_> {
         self.addressed_region.region.0 != 0
     }
 
-    /// Returns this leader's tenure, once it has the row locks that were handed over for the request's keys.
-    async fn tenure_after_handover(
-        &self,
-        request: &RowLocksRequest,
-        state: HandoverState,
-    ) -> Result<LockTenure, RegionError> {
-        let tenure = self.tenure_of(&self.snapshot().await?);
-        self.wait_for_handover(&request.keys, state).await?;
-        Ok(tenure)
+    /// Checks that this store leads the region, and waits for an announced handover of the request's keys.
+    async fn wait_until_leader_has_locks(&self, request: &RowLocksRequest) -> Result<(), RegionError> {
+        self.snapshot().await?;
+        self.wait_for_handover(&request.keys, HandoverState::Announced).await
     }
 
     async fn release_or_downgrade(&self, request: &RowLocksRequest) -> Result<RowLocksResponse, RegionError> {
         if self.is_for_leader() {
-            self.tenure_after_handover(request, HandoverState::Announced).await?;
+            self.wait_until_leader_has_locks(request).await?;
         }
 
         let row_locks = &self.inner.row_locks;
@@ -133,7 +134,13 @@ impl RequestContext<'_> {
     }
 
     async fn pack_row_locks(&self, request: &RowLocksRequest) -> Result<bool, RegionError> {
-        let tenure = self.tenure_after_handover(request, HandoverState::Possible).await?;
+        let snapshot = self.snapshot().await?;
+        if !request.keys.iter().skip(1).all(|row| snapshot.region.range.contains(row)) {
+            return Ok(false);
+        }
+        let tenure = self.tenure_of(&snapshot);
+        self.wait_for_handover(&request.keys, HandoverState::Possible).await?;
+
         let owner = Timestamp(request.start_ts);
         let grant = request.granted.unwrap_or_default().into();
         if self.inner.row_locks.pack_shared_locks(owner, &request.keys, request.mode(), grant, &tenure) {
@@ -145,7 +152,7 @@ impl RequestContext<'_> {
     /// Registers a wait for other transactions with deadlock detection, and answers after a while or at a deadlock.
     async fn wait_for_txns(&self, request: RowLocksRequest) -> Result<RowLocksResponse, RegionError> {
         if self.is_for_leader() {
-            self.tenure_after_handover(&request, HandoverState::Announced).await?;
+            self.wait_until_leader_has_locks(&request).await?;
         }
 
         let row_locks = &self.inner.row_locks;

@@ -190,9 +190,7 @@ impl RowLockTable {
 
     /// Returns whether a write of keys in `range` is in flight that will release row locks.
     pub(super) fn has_pending_release(&self, range: &KeyRange) -> bool {
-        let overlaps =
-            |[first, last]: &[Bytes; 2]| *last >= range.start && (*first < range.start || range.contains(first));
-        self.state.lock().pending_releases.values().any(overlaps)
+        self.state.lock().pending_releases.values().any(|ends| overlaps(ends, range))
     }
 
     /// Takes the locks of `range` out; see [`RowLocks::take_range`]. The requests that wait there are told to retry.

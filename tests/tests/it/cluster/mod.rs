@@ -5,6 +5,7 @@ mod cron;
 mod exact_times;
 mod health;
 mod interrupted_waits;
+#[allow(clippy::disallowed_methods, reason = "its waiting sessions are tasks of the test")]
 mod lock_handover;
 mod long_rows;
 mod may_stop;
