@@ -49,7 +49,9 @@ impl Service {
             let record =
                 state.cluster.store(store).ok_or_else(|| RequestError::Refused(format!("no store {}", store.0)))?;
             let boot_id = record.boot_id.max(request.boot_id);
-            let is_gone = record.is_replaced() || record.state() == StoreState::Removed;
+            // A delayed request of an earlier process must not reserve the present one, which would not end the lease.
+            let is_delayed = request.boot_id != 0 && request.boot_id < record.boot_id;
+            let is_gone = is_delayed || record.is_replaced() || record.state() == StoreState::Removed;
             let is_held = state.cluster.stop_leases.holder(store) == Some(boot_id);
 
             let mut response = state.check_stop(now, request);

@@ -8,7 +8,8 @@
 //!   does not notice a dead follower.
 //! - A region's report counts only with such a heartbeat of its leader's store, which would have carried any change.
 //! - A joint configuration needs both of its quorums. So does a membership change that PD has sent, and not yet seen.
-//! - A new PD says no until it knows all regions.
+//! - A new PD says no until it knows all regions. It does not know the steps that its predecessor has sent. A leader
+//!   executes a step within milliseconds, so the heartbeats after the question show it unless that leader was stalled.
 //!
 //! A region that is meant to have fewer than three replicas cannot outlast any stop, and no wait would change that. It
 //! is named in the answer, and is no obstacle.
