@@ -15,8 +15,8 @@ use std::{
     io,
     net::SocketAddr,
     sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
+        Arc, OnceLock,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -108,8 +108,26 @@ pub struct Proxy {
     /// The id of the cluster; 0 until a node has answered.
     cluster: AtomicU64,
     logins_max: usize,
+    /// The clients that have logged in. The others must not fill the proxy.
+    sessions: AtomicUsize,
     phase: watch::Sender<Phase>,
     connections: Tasks,
+}
+
+/// Counts a session until it is dropped.
+struct CountedSession<'a>(&'a AtomicUsize);
+
+impl<'a> CountedSession<'a> {
+    fn new(sessions: &'a AtomicUsize) -> Self {
+        sessions.fetch_add(1, Ordering::Relaxed);
+        CountedSession(sessions)
+    }
+}
+
+impl Drop for CountedSession<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// A client's connection, before and after its TLS handshake.
@@ -120,7 +138,8 @@ impl Proxy {
     pub fn new(mut config: ProxyConfig, channels: Arc<Channels>, tasks: Tasks) -> Arc<Proxy> {
         let clients = Descriptors::of_process().limit() / DESCRIPTORS_PER_CLIENT;
         let logins_max = (clients / 4).clamp(1, LOGINS_MAX);
-        let sessions = clients.saturating_sub(logins_max);
+        // All logins that have begun below the limit may succeed, and as many may wait after them.
+        let sessions = clients.saturating_sub(2 * logins_max);
         if config.max_connections > sessions {
             tracing::warn!(
                 sessions,
@@ -137,6 +156,7 @@ impl Proxy {
             counters: ProxyCounters::default(),
             cluster: AtomicU64::new(0),
             logins_max,
+            sessions: AtomicUsize::new(0),
             phase: watch::Sender::new(Phase::Serving),
             connections: Tasks::default(),
         })
@@ -196,7 +216,7 @@ impl Proxy {
 
     fn check_room(&self) -> Result<(), SqlError> {
         let limit = self.config.max_connections;
-        if self.hosts.open_sessions() < limit {
+        if self.sessions.load(Ordering::Relaxed) < limit {
             return Ok(());
         }
         // On 57P03, a client tries the next host of its list.
@@ -314,8 +334,12 @@ impl Proxy {
         let (client, unread_input) = wire.take_over();
         let session = RelayedSession::new(Arc::clone(&self.hosts), link, &unread_input, self.phase.subscribe());
 
+        let counted = OnceLock::new();
         let observe = |event: SessionEvent| match event {
-            SessionEvent::LoggedIn => permit.leave(),
+            SessionEvent::LoggedIn => {
+                permit.leave();
+                counted.get_or_init(|| CountedSession::new(&self.sessions));
+            }
             SessionEvent::Moved => {
                 self.counters.moves.fetch_add(1, Ordering::Relaxed);
             }

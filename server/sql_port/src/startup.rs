@@ -185,7 +185,7 @@ pub fn starting_up() -> SqlError {
     sql_error!(CANNOT_CONNECT_NOW, "the database system is starting up")
         .with_hint("This node has not found its cluster yet; ask /readyz or flaredb ctl cluster status.")
 }
-fn tls_required_error() -> SqlError {
+pub(crate) fn tls_required_error() -> SqlError {
     sql_error!(INVALID_AUTHORIZATION_SPECIFICATION, "connections without TLS are not accepted")
         .with_hint("Connect with sslmode=require, or better verify-full.")
 }

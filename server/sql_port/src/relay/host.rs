@@ -152,6 +152,16 @@ impl SqlListener {
         Ok((sql_node, place.ok_or_else(|| Refusal::because("the node has too many connections"))?))
     }
 
+    /// Takes the place of a client that has not logged in. Such clients leave places for half of the free sessions, so
+    /// that they cannot keep a stopping node's sessions out.
+    fn take_login_place(&self) -> Result<SemaphorePermit<'_>, Refusal> {
+        let (_, place) = self.take_place(false)?;
+        if self.sockets.available_permits() < self.session_permits.available_permits() / 2 {
+            return Err(Refusal::because("too many connections wait for their login"));
+        }
+        Ok(place)
+    }
+
     /// Runs the session of a client that another node has logged in.
     async fn host_login(&self, mut caller: Caller, login: Login) -> io::Result<()> {
         let (mut session, slot, _place) = match self.open_for_node(&login).boxed().await {
@@ -186,7 +196,7 @@ impl SqlListener {
 
     /// Logs the client of a proxy in, and runs its session.
     async fn host_client(&self, mut caller: Caller, client: Client) -> io::Result<()> {
-        let admission = describe_client(client).and_then(|described| Ok((described, self.take_place(false)?.1)));
+        let admission = describe_client(client).and_then(|described| Ok((described, self.take_login_place()?)));
         let ((hello, client_info), _place) = match admission {
             Ok(admitted) => admitted,
             Err(refusal) => return caller.refuse(refusal).await,
@@ -211,6 +221,9 @@ impl SqlListener {
         client_info: &ClientInfo,
         wire: &mut EntryStream,
     ) -> Result<(Session, OwnedSemaphorePermit), StartupFailure> {
+        if self.config().tls_required && client_info.tls.is_none() {
+            return Err(startup::tls_required_error().into());
+        }
         let identified = timeout(self.config().startup_deadline, self.identify(hello, wire, client_info)).await;
         let parameters = identified.map_err(|_| startup_timeout_error())??;
         let (mut session, slot) = self.open_for_client(hello, client_info, parameters).await?;
