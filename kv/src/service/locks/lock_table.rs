@@ -26,7 +26,7 @@ use crate::{
         deadlock::{Deadlock, report_pause},
         row_locks::{
             AcquireOutcome, GracePeriods, Grant, LockRequest, LockScope, LockTenure, RowLocks, StoredLock, WaitEdge,
-            Waiter,
+            Waiter, overlaps,
         },
     },
     service::LockWaitCounts,
