@@ -1,6 +1,6 @@
 //! A change of leader loses the row locks. A transaction that may have relied on one must not commit.
 
-use super::support::{connect, local, node, rows};
+use super::support::{connect, local, local_with, node, planted_node, rows};
 
 const SETUP: &str = "DROP TABLE IF EXISTS auction, bid;
     CREATE TABLE auction (id int PRIMARY KEY, state text); INSERT INTO auction VALUES (1, 'open');
@@ -56,4 +56,34 @@ async fn a_lost_lock_fails_the_commit_of_a_transaction_that_has_read_under_it() 
 #[tokio::test]
 async fn a_lost_lock_that_has_protected_only_its_row_does_no_harm() {
     assert_eq!(close_auction(LOCKS[2], "SELECT state FROM auction WHERE id = 1").await, None);
+}
+
+/// Deletes a parent. Meanwhile its leader changes, and another session adds a child. Returns whether the deletion commits.
+async fn deletes_parent_of_new_child(kv_plant: kv::planted::PlantedSlot, plant: catalog::planted::PlantedSlot) -> bool {
+    let local = local_with(kv::ClientConfig { plant: kv_plant, ..kv::ClientConfig::default() });
+    let node = planted_node(&local, plant).await;
+    let mut deleter = connect(&node);
+    let setup = "CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1);
+        CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES parent)";
+    for sql in [setup, "BEGIN", "DELETE FROM parent WHERE id = 1"] {
+        rows(&mut deleter, sql).await.expect(sql);
+    }
+
+    local.elect_again();
+    rows(&mut connect(&node), "INSERT INTO child VALUES (1, 1)").await.unwrap();
+    rows(&mut deleter, "COMMIT").await.is_ok()
+}
+
+#[tokio::test]
+async fn a_parent_is_not_deleted_under_a_lost_lock() {
+    assert!(!deletes_parent_of_new_child(Default::default(), Default::default()).await);
+}
+
+/// The search for children is a read under the parent's lock, so two guards must be missing.
+#[cfg(feature = "planted-bugs")]
+#[tokio::test]
+async fn removing_a_parent_under_a_lock_that_went_is_found() {
+    let kv_plant = kv::planted::PlantedSlot::of(kv::planted::Planted::UnguardedReadUnderLock);
+    let plant = catalog::planted::PlantedSlot::of(catalog::planted::Planted::UnguardedParent);
+    assert!(deletes_parent_of_new_child(kv_plant, plant).await);
 }

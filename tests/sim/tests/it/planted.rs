@@ -12,6 +12,7 @@
 //! - `CheckLocksBeforeTimestamp`, `TrustUnlockedInsert` and `ShowUndecidedCommit` in `kv`'s test `local::row_locks`
 //! - the bugs of run locks in `runs.rs`, and in `kv`'s test `local::runs`
 //! - `TrustLostHandover` and `InstallLateHandover` in `handover.rs`
+//! - `UnguardedParent` in `session`'s test `lost_locks`
 //! - `ForgetDurableLocks` in `prepared.rs`
 //! - `ValidateBeforeLocks` and `SpeculateWithoutMaxTs` in `speculation.rs`
 //! - `TrustLeaderReads`, `KeepUnwantedLocks` and `IgnoreLockFilter` in `leader_reads.rs`
@@ -411,11 +412,6 @@ mod gateways {
     #[test]
     fn repeating_a_statement_of_unknown_outcome_is_found() {
         must_be_found(Kind::SqlRegister, 60, Bug::Sql(Sql::RetryUnknownCommit));
-    }
-
-    #[test]
-    fn removing_a_parent_under_a_lock_that_went_is_found() {
-        must_be_found(Kind::ForeignKey, 300, Bug::Sql(Sql::UnguardedParent));
     }
 
     #[test]
