@@ -77,7 +77,7 @@ impl SqlListener {
     async fn run_copy(
         &self,
         sql_node: &Arc<SqlNode>,
-        mut old_host: Caller,
+        old_host: Caller,
         state: MigratableSession,
     ) -> io::Result<()> {
         let opening = async {
