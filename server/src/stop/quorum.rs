@@ -13,8 +13,9 @@ use super::{Cause, run_phase};
 const ASK_PAUSE: Duration = Duration::from_millis(250);
 /// The pause between two log lines that say why the node waits.
 const LOG_PAUSE: Duration = Duration::from_secs(5);
-/// How long PD must have given no answer before the node stops without one. An election takes a third of that.
-const PD_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How long PD must have given no answer before the node stops without one. It outlasts an election, and is below the
+/// 10 s for which one call searches for PD, so that no second search begins.
+const PD_SILENCE_MAX: Duration = Duration::from_secs(9);
 /// The pause between two renewals of the stop lease.
 const RENEW_PAUSE: Duration = Duration::from_millis(pd::stops::RENEW_EVERY_MS);
 /// How long a yes counts without another question. Stores report to PD once in that time.
