@@ -156,7 +156,7 @@ def restart(checks, cluster, haproxy, n):
     checks.at_most("HAProxy takes the node out after", seconds, UNREADY_SECONDS, "s")
 
     code = cluster.processes[n].wait(STOP_SECONDS)
-    checks.holds("the node exits with 0", code == 0, code)
+    checks.holds("the node stops in order", code == 0, f"exit code {code}")
     cluster.restart(n)
     wait_for("HAProxy takes the node back", READY_SECONDS, lambda: n in haproxy.nodes_in_use())
 
