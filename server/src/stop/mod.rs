@@ -46,6 +46,8 @@ const CLOSING_TIME: Duration = Duration::from_secs(5);
 const CLUSTER_POLL: Duration = Duration::from_millis(50);
 /// How long such a look may take. If it takes longer, the other nodes have exited, and PD with them.
 const CLUSTER_ANSWER_TIME: Duration = Duration::from_secs(1);
+/// The pause between two looks at whether any other node answers. After a stall of this one, they do within it.
+const PEER_POLL: Duration = Duration::from_millis(500);
 /// How long the store still answers once its leaders have moved. Its last replies leave in that time, and busy gateways
 /// learn of the new leaders from it.
 const FORWARDING_TIME: Duration = Duration::from_millis(300);
@@ -107,14 +109,13 @@ pub async fn run(server: &Server, cause: Cause, second_signal: impl Future<Outpu
         .await;
         end_transactions(server).await;
         unless(prompt.as_mut(), quorum.wait()).await;
-        // PD may move with the leaders, and must hear of the release afterwards. But it shuts a removed store out.
-        if cause == Cause::Removal {
-            release_catalog_lease(server).await;
-        }
-        move_leaders(server).await;
-        if cause != Cause::Removal {
-            release_catalog_lease(server).await;
-        }
+
+        // Nodes that stop promptly may all do so at once. The last one then has nobody to give anything to.
+        let is_last = async {
+            prompt.as_mut().await;
+            all_peers_fall_silent(node).await;
+        };
+        unless(is_last, hand_over(server, cause)).await;
 
         // PD removes the store when it has heard that the leaders' phase has begun. That makes the stop prompt.
         let last_wait = if cause == Cause::Removal { REMOVAL_TIME } else { FORWARDING_TIME };
@@ -144,11 +145,11 @@ async fn turns_prompt(server: &Server, cause: Cause, second_signal: impl Future<
     }
 }
 
-/// Does `work`, unless `prompt` is complete, and drops it when `prompt` completes.
-async fn unless(prompt: impl Future<Output = ()>, work: impl Future<Output = ()>) {
+/// Does `work`, unless `end` is complete, and drops it when `end` completes.
+async fn unless(end: impl Future<Output = ()>, work: impl Future<Output = ()>) {
     select! {
         biased;
-        () = prompt => {}
+        () = end => {}
         () = work => {}
     }
 }
@@ -229,6 +230,32 @@ async fn release_catalog_lease(server: &Server) {
     let do_others_go_on = server.node.has_peers() && !is_cluster_stopping(&server.node);
     if do_others_go_on && let Some(gateway) = server.sql_listener.gateway() {
         gateway.release_catalog_lease().await;
+    }
+}
+
+/// Completes when no other node has answered at two looks in a row. Never completes on a cluster's only node.
+async fn all_peers_fall_silent(node: &Node) {
+    let mut was_silent = false;
+    loop {
+        SystemClock.sleep(PEER_POLL).await;
+        let is_silent = node.has_peers() && node.links().iter().all(|link| link.latency.is_none());
+        if was_silent && is_silent {
+            tracing::info!("no other node answers, so no leader can move");
+            return;
+        }
+        was_silent = is_silent;
+    }
+}
+
+/// Gives the node's leaders and its catalog lease up.
+async fn hand_over(server: &Server, cause: Cause) {
+    // PD may move with the leaders, and must hear of the release afterwards. But it shuts a removed store out.
+    if cause == Cause::Removal {
+        release_catalog_lease(server).await;
+    }
+    move_leaders(server).await;
+    if cause != Cause::Removal {
+        release_catalog_lease(server).await;
     }
 }
 
