@@ -74,12 +74,7 @@ impl SqlListener {
         in_session(state.database(), self.run_copy(sql_node, old_host, state).boxed()).await
     }
 
-    async fn run_copy(
-        &self,
-        sql_node: &Arc<SqlNode>,
-        old_host: Caller,
-        state: MigratableSession,
-    ) -> io::Result<()> {
+    async fn run_copy(&self, sql_node: &Arc<SqlNode>, old_host: Caller, state: MigratableSession) -> io::Result<()> {
         let opening = async {
             let slot = self.claim_session(sql_node.gateway(), state.user())?;
             sql_node.accept_migration(&state).await.map(|session| (session, slot))

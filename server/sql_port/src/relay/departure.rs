@@ -69,12 +69,11 @@ impl<'a> Mobility<'a> {
         }
     }
 
-    /// Returns whether the session is to move now that a transaction has ended. Does not wait, so that a busy session
-    /// is served while idle ones take their turns.
+    /// Returns whether the session is to move now that a transaction has ended. Does not wait for a turn.
     pub fn occasion(&mut self, session: &Session) -> Option<Occasion<'a>> {
         let relay = self.relay;
         if *self.phase.borrow() != Phase::Serving {
-            let turn = relay.departures.try_acquire().ok().filter(|_| Instant::now() >= self.retry_at)?;
+            let turn = relay.busy_departures.try_acquire().ok().filter(|_| Instant::now() >= self.retry_at)?;
             return Some(Occasion::Stop { _turn: Some(turn) });
         }
 
@@ -92,7 +91,7 @@ impl<'a> Mobility<'a> {
         // The sender lives as long as the listener.
         let _ = self.phase.wait_for(|phase| *phase != Phase::Serving).await;
         SystemClock.sleep(self.retry_at.saturating_duration_since(Instant::now())).await;
-        Occasion::Stop { _turn: relay.departures.acquire().await.ok() }
+        Occasion::Stop { _turn: relay.idle_departures.acquire().await.ok() }
     }
 
     /// Tries to move a session that rests outside of a transaction. If it has moved, the caller must call

@@ -61,13 +61,13 @@ use std::{
 
 use futures::{channel::oneshot, future::BoxFuture};
 use parking_lot::Mutex;
-use platform::{channels::Channels, clock::Tasks};
+use platform::{channels::Channels, clock::Tasks, descriptors::Descriptors};
 use tokio::sync::Semaphore;
 
 use self::{arrival::Redeemer, hosts::Hosts, messages::Ticket};
 
-/// The most sessions that leave a stopping node at once. Their handshakes must not crowd the other nodes' ports.
-const DEPARTURES_MAX: usize = 16;
+/// The most idle sessions that leave a stopping node at once, and the most busy ones. A move mostly waits for round trips.
+const DEPARTURES_MAX: usize = 48;
 
 /// What a node knows of the other nodes of its cluster.
 pub trait Peers: Send + Sync {
@@ -103,20 +103,26 @@ pub struct SessionRelay {
     pub moves_total: AtomicU64,
     /// The number of moves after which the session went on here.
     pub failed_moves_total: AtomicU64,
-    departures: Semaphore,
+    /// The turns of idle sessions to leave.
+    idle_departures: Semaphore,
+    /// The turns of sessions whose transaction has just ended. They never wait long enough to get one of the others.
+    busy_departures: Semaphore,
     /// The copies of sessions that wait for their entries.
     tickets: Mutex<HashMap<Ticket, oneshot::Sender<Redeemer>>>,
 }
 
 impl Default for SessionRelay {
     fn default() -> Self {
+        // The handshakes of moves must not crowd the other nodes' ports, which probably have this node's limits.
+        let departures = (Descriptors::of_process().grpc_handshakes() / 4).clamp(1, DEPARTURES_MAX);
         SessionRelay {
             network: OnceLock::new(),
             relayed_total: AtomicU64::new(0),
             fallbacks_total: AtomicU64::new(0),
             moves_total: AtomicU64::new(0),
             failed_moves_total: AtomicU64::new(0),
-            departures: Semaphore::new(DEPARTURES_MAX),
+            idle_departures: Semaphore::new(departures),
+            busy_departures: Semaphore::new(departures),
             tickets: Mutex::default(),
         }
     }
