@@ -495,6 +495,17 @@ impl Cluster {
         self.stores.get(&store).and_then(StoreView::status).is_some_and(|status| status.damaged || status.repairing)
     }
 
+    /// Returns whether a voter keeps up with its leader ([`RegionView::is_current`]).
+    pub(crate) fn is_current(&self, view: &RegionView, peer: &proto::Peer) -> bool {
+        // A hibernating leader of version 8 may report all its peers as inactive, until the region is used again.
+        let is_led_by_version_8 = || {
+            let leader = view.leader.and_then(|leader| self.store(leader.store));
+            leader.and_then(|record| record.build.as_ref()).is_some_and(|build| build.max_version == 8)
+        };
+        let has_whole_log = |progress: &wire::PeerProgress| progress.matched >= view.committed_index;
+        view.is_current(peer) || (view.progress_of(peer.id).is_some_and(has_whole_log) && is_led_by_version_8())
+    }
+
     /// Returns whether the store has a stop lease, or has reported that it is shutting down.
     pub(crate) fn is_stopping(&self, store: StoreId) -> bool {
         self.stop_leases.is_promised(store)

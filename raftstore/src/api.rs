@@ -88,7 +88,7 @@ pub struct PeerProgress {
     pub peer: PeerId,
     /// The peer's log matches the leader's up to this index.
     pub matched: LogIndex,
-    /// Whether the peer responded within the last election timeout. Always true for the leader.
+    /// Whether the peer responded within the last election timeout. Always true for the leader, and in hibernation.
     pub active: bool,
     /// Whether the peer is waiting for a snapshot or receiving one.
     pub needs_snapshot: bool,

@@ -73,8 +73,9 @@ fn broken_promise_reason(
 
     let voters = view.voters_after(promote, demote);
     let promised = voters.iter().find(|peer| cluster.stop_leases.is_promised(peer.store))?.store;
-    let counts =
-        |peer: &Peer| !cluster.is_stopping(peer.store) && cluster.is_live(now, peer.store) && view.is_current(peer);
+    let counts = |peer: &Peer| {
+        !cluster.is_stopping(peer.store) && cluster.is_live(now, peer.store) && cluster.is_current(view, peer)
+    };
     let current_voters = voters.iter().filter(|peer| counts(peer)).count();
     (current_voters * 2 <= voters.len())
         .then(|| format!("a quorum would need {promised}, which is reserved for a stop"))

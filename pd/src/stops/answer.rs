@@ -28,7 +28,9 @@ pub(super) fn of_regions(mut obstacles: Vec<StopObstacle>, unreplicated_regions:
         1 => "1 region has fewer than three replicas, and is unavailable until the store is back".to_owned(),
         count => format!("{count} regions have fewer than three replicas, and are unavailable until the store is back"),
     };
-    let is_provisional = !obstacles.is_empty() && obstacles.iter().all(may_pass_soon);
+    // Even a certain no waits for the heartbeats, so that it blames no store that is well.
+    let is_provisional =
+        obstacles.iter().any(awaits_heartbeats) || (!obstacles.is_empty() && obstacles.iter().all(may_pass_soon));
 
     let blocking_regions = obstacles.len() as u64;
     obstacles.truncate(OBSTACLES_MAX);
@@ -41,6 +43,10 @@ pub(super) fn of_regions(mut obstacles: Vec<StopObstacle>, unreplicated_regions:
         is_provisional,
         is_reserved: false,
     }
+}
+
+fn awaits_heartbeats(obstacle: &StopObstacle) -> bool {
+    obstacle.lacks_leader || obstacle.unfit_voters.iter().any(|voter| voter.trouble() == VoterTrouble::Unconfirmed)
 }
 
 /// Returns whether the next heartbeats may remove the obstacle.

@@ -101,7 +101,7 @@ impl StopCheck<'_> {
             Some(VoterTrouble::Damaged)
         } else if !self.has_reported_since_question(store) {
             Some(VoterTrouble::Unconfirmed)
-        } else if view.is_current(peer) {
+        } else if cluster.is_current(view, peer) {
             None
         } else if progress.is_some_and(|progress| !progress.active) {
             Some(VoterTrouble::Unreachable)
@@ -136,7 +136,7 @@ pub fn lagging_stores(cluster: &Cluster) -> BTreeSet<StoreId> {
     let mut stores = BTreeSet::new();
     for view in cluster.views() {
         let voters = view.region.peers.iter().filter(|peer| peer.role != PeerRole::Learner);
-        stores.extend(voters.filter(|peer| !view.is_current(peer)).map(|peer| peer.store));
+        stores.extend(voters.filter(|peer| !cluster.is_current(view, peer)).map(|peer| peer.store));
     }
     stores
 }

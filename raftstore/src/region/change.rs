@@ -643,7 +643,9 @@ impl Replica {
                 peer,
                 matched: LogIndex(progress.matched),
                 // raft-rs clears `recent_active` at each quorum check, so a recent heartbeat response counts too.
+                // A leader hibernates only after all peers have answered, and then asks none.
                 active: peer == self.peer.id
+                    || self.is_hibernating()
                     || progress.recent_active
                     || self.lease.peer_acked_heartbeat_within(peer, now, self.config.election_timeout()),
                 needs_snapshot: progress.state == ProgressState::Snapshot || progress.matched < truncated_index,
