@@ -155,10 +155,11 @@ impl Run {
         });
         deliverable.sort_by_key(|(_, message)| (message.is_abandoned(), message.is_from_client()));
 
+        // A handover has its effect also when its sender has given up.
+        let served_client =
+            |message: &Message| (!message.is_abandoned() || message.client == OLD_LEADER).then_some(message.client);
         let mut steps = Vec::from_iter(
-            deliverable
-                .into_iter()
-                .map(|(index, message)| (Step::Deliver(index), (!message.is_abandoned()).then_some(message.client))),
+            deliverable.into_iter().map(|(index, message)| (Step::Deliver(index), served_client(message))),
         );
         if is_grace_period_awaited(&world) {
             steps.push((Step::Wait(LEASE_TIME), None));
@@ -176,6 +177,10 @@ impl Run {
 
     /// Returns the faults that can happen now.
     pub fn faults(&self) -> Vec<Fault> {
+        if !self.scenario.transfers.is_empty() {
+            return self.handover_faults();
+        }
+
         let world = self.world.lock();
         let mut faults = vec![Fault::Delay(LEASE_TIME), Fault::Delay(2 * TIMEOUT)];
         for (index, message) in world.messages.iter().enumerate() {
@@ -191,10 +196,6 @@ impl Run {
             }
         }
 
-        if world.messages.iter().any(|sent| is_sent_by(sent, OLD_LEADER)) {
-            faults.push(Fault::Kill(OLD_LEADER));
-        }
-
         // A client that has its answer may still owe the second phase.
         for (client, participant) in self.participants.iter().enumerate() {
             let is_busy = participant.ended.is_none() || world.messages.iter().any(|sent| is_sent_by(sent, client));
@@ -203,6 +204,19 @@ impl Run {
             }
         }
         faults
+    }
+
+    /// Returns the faults that make a handover in flight come late, twice, never, or to the wrong leader. The scenarios
+    /// without transfers have the others. Two transfers have too many schedules for any fault.
+    fn handover_faults(&self) -> Vec<Fault> {
+        let handover = self.world.lock().messages.iter().position(|sent| is_sent_by(sent, OLD_LEADER));
+        let (Some(index), &[region]) = (handover, self.scenario.transfers) else { return Vec::new() };
+        vec![
+            Fault::Delay(2 * TIMEOUT),
+            Fault::LoseReply(index),
+            Fault::Kill(OLD_LEADER),
+            Fault::NewLeader { region, keeps_entries: false },
+        ]
     }
 
     /// Takes `step`, and runs all tasks until they wait again.
