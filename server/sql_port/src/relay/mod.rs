@@ -66,8 +66,9 @@ use tokio::sync::Semaphore;
 
 use self::{arrival::Redeemer, hosts::Hosts, messages::Ticket};
 
-/// The most idle sessions that leave a stopping node at once, and the most busy ones. A move mostly waits for round trips.
-const DEPARTURES_MAX: usize = 48;
+/// The most idle sessions that leave a stopping node at once, and the most busy ones. Where CPU time is short, more would
+/// be no faster, and each would come closer to its timeout.
+const DEPARTURES_MAX: usize = 16;
 
 /// What a node knows of the other nodes of its cluster.
 pub trait Peers: Send + Sync {
