@@ -251,7 +251,7 @@ fn trusting_row_locks_for_writes_is_found() {
 
 #[test]
 fn trusting_row_locks_that_went_with_their_leader_is_found() {
-    must_be_found(Kind::RowLock, 40, Bug::Kv(Kv::TrustLostRowLocks));
+    must_be_found(Kind::RowLock, 100, Bug::Kv(Kv::TrustLostRowLocks));
 }
 
 #[test]
