@@ -169,11 +169,16 @@ impl Channels {
     }
 
     /// Applies a committed transaction's LISTENs and UNLISTENs. Every notification committed after a LISTEN is
-    /// delivered.
-    pub async fn apply(self: &Arc<Self>, backend: &Arc<Backend>, changes: Vec<Change>) -> SqlResult<()> {
+    /// delivered, and so are the transaction's own, whose numbers begin at `first_own`.
+    pub async fn apply(
+        self: &Arc<Self>,
+        backend: &Arc<Backend>,
+        changes: Vec<Change>,
+        first_own: Option<u64>,
+    ) -> SqlResult<()> {
         for change in changes {
             match change {
-                Change::Listen(channel) => self.listen(backend, backend.qualified_channel(&channel)).await?,
+                Change::Listen(channel) => self.listen(backend, backend.qualified_channel(&channel), first_own).await?,
                 Change::Unlisten(channel) => self.unlisten(backend.pid, Some(&backend.qualified_channel(&channel))),
                 Change::UnlistenAll => self.unlisten(backend.pid, None),
             }
@@ -181,11 +186,17 @@ impl Channels {
         Ok(())
     }
 
-    async fn listen(self: &Arc<Self>, backend: &Arc<Backend>, channel: String) -> SqlResult<()> {
+    async fn listen(
+        self: &Arc<Self>,
+        backend: &Arc<Backend>,
+        channel: String,
+        first_own: Option<u64>,
+    ) -> SqlResult<()> {
         let newest = decode_counter(self.config.client.get_latest(&newest_key()).await?)?;
 
         let mut state = self.state.lock();
-        let position = self.last_delivered.borrow().unwrap_or(newest);
+        let delivered = self.last_delivered.borrow().unwrap_or(newest);
+        let position = first_own.map_or(delivered, |first| delivered.min(first - 1));
         state.listeners.entry(backend.pid).or_insert_with(|| Listener::new(backend, position)).add_channel(channel);
         self.deliver_from(&state, position);
         Ok(())

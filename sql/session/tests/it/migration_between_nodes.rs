@@ -65,6 +65,14 @@ fn take_payloads(session: &LocalSession) -> Vec<String> {
 }
 
 #[tokio::test]
+async fn the_first_listener_of_a_node_gets_the_notification_of_its_own_transaction() {
+    let mut listener = connect(&node(&local()).await);
+    value(&mut listener, "NOTIFY news, 'earlier'").await;
+    value(&mut listener, "BEGIN; LISTEN news; NOTIFY news, 'own'; COMMIT").await;
+    assert_eq!(take_payloads(&listener), ["own"]);
+}
+
+#[tokio::test]
 async fn a_listener_gets_each_notification_once_and_in_order() {
     let local = local();
     let nodes = two_nodes(&local).await;

@@ -123,9 +123,10 @@ impl Session {
             // LISTEN and UNLISTEN take effect only now. Then announce the numbers of the new notifications to the
             // listeners.
             let channels = Arc::clone(self.gateway.channels());
-            channels.apply(&self.backend, changes).await?;
-            if count > 0 {
-                channels.sent(last_number + 1 - count, last_number).await;
+            let first_number = (count > 0).then(|| last_number + 1 - count);
+            channels.apply(&self.backend, changes, first_number).await?;
+            if let Some(first_number) = first_number {
+                channels.sent(first_number, last_number).await;
             }
 
             if let Some(moves) = moves {
