@@ -264,12 +264,15 @@ impl Session {
         let SessionState { settings, name_resolution, portals, transaction, replication, .. } = &self.state;
         let backend = &self.backend;
 
+        // The temporary schema outlasts its objects, and an empty one need not move.
+        let has_temporary_objects =
+            name_resolution.has_temporary && !self.snapshot().members_of(&self.view().temporary_schema()).is_empty();
         let replicates = replication.origin.is_some() || replication.apply_role.is_some() || backend.is_walsender();
         let obstacles = [
             (!matches!(self.request_in_progress, ClientRequestInProgress::Nothing), MigrationObstacle::RunningRequest),
             (!matches!(transaction.state, TransactionState::Idle), MigrationObstacle::OpenTransaction),
             (transaction.has_commit_in_doubt(), MigrationObstacle::CommitInDoubt),
-            (name_resolution.has_temporary, MigrationObstacle::TemporaryObjects),
+            (has_temporary_objects, MigrationObstacle::TemporaryObjects),
             (portals.iter().any(|(_, portal)| portal.hold != CursorHoldState::No), MigrationObstacle::HeldCursor),
             (replicates || backend.has_temporary_slots(), MigrationObstacle::Replication),
             (settings.is_seeded, MigrationObstacle::RandomSeed),

@@ -175,6 +175,9 @@ async fn what_cannot_move_is_named() {
     for (sql, obstacle, remedy) in [
         ("BEGIN", MigrationObstacle::OpenTransaction, Some("COMMIT")),
         ("CREATE TEMP TABLE t (n int)", MigrationObstacle::TemporaryObjects, Some("DISCARD TEMP")),
+        ("CREATE TEMP TABLE t (n int)", MigrationObstacle::TemporaryObjects, Some("DROP TABLE t")),
+        ("CREATE TEMP VIEW v AS SELECT 1", MigrationObstacle::TemporaryObjects, Some("DROP VIEW v")),
+        ("CREATE TYPE pg_temp.e AS ENUM ()", MigrationObstacle::TemporaryObjects, Some("DROP TYPE pg_temp.e")),
         ("DECLARE c CURSOR WITH HOLD FOR SELECT 1", MigrationObstacle::HeldCursor, Some("CLOSE c")),
         ("SELECT set_config('a.b', repeat('x', 17 << 20), false)", MigrationObstacle::TooLarge, Some("RESET a.b")),
         ("SELECT setseed(0.5)", MigrationObstacle::RandomSeed, None),
