@@ -107,6 +107,8 @@ class FlareDB:
     `flags` are passed to every node. `binary` defaults to FLAREDB_BIN.
     """
 
+    log_filter = "warn"
+
     def __init__(
         self,
         folder: pathlib.Path,
@@ -231,7 +233,7 @@ class FlareDB:
         join = ",".join(f"127.0.0.1:{p}" for p in self.founders)
         command = [self.binary, "start", "--data-dir", str(self.folder / f"node{n + 1}"), "--join", join]
         command += ["--listen", f"127.0.0.1:{self.grpc[n]}", "--sql-listen", f"127.0.0.1:{self.sql[n]}"]
-        command += ["--http-listen", f"127.0.0.1:{self.http[n]}", "--log", "warn"]
+        command += ["--http-listen", f"127.0.0.1:{self.http[n]}", "--log", self.log_filter]
         command += [*self.security(), *self.advertised(n), *self.node_flags(n), *self.flags]
         if user_regions := os.environ.get("FLAREDB_USER_REGIONS"):
             command += ["--user-regions", user_regions]

@@ -29,6 +29,9 @@ def connect(port, user="postgres"):
 class Cluster(FlareDB):
     """Three founders, and the ports of two more nodes, which a load balancer lists from the start."""
 
+    # Shows the phases of each stop.
+    log_filter = "info"
+
     def __init__(self, folder, flags=()):
         super().__init__(folder, flags, pinned=False, count=FOUNDERS)
 
