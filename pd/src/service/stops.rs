@@ -51,7 +51,13 @@ impl Service {
             let boot_id = record.boot_id.max(request.boot_id);
             // A delayed request of an earlier process must not reserve the present one, which would not end the lease.
             let is_delayed = request.boot_id != 0 && request.boot_id < record.boot_id;
-            let is_gone = is_delayed || record.is_replaced() || record.state() == StoreState::Removed;
+            let is_former = record.is_replaced() || record.state() == StoreState::Removed;
+            // A tool with an outdated id would take a yes for one about the store that now runs on that node.
+            if is_former && request.boot_id == 0 {
+                let reason = format!("store {} is removed or replaced; its node may have a new store id", store.0);
+                return Err(RequestError::Refused(reason));
+            }
+            let is_gone = is_delayed || is_former;
             let is_held = state.cluster.stop_leases.holder(store) == Some(boot_id);
 
             let mut response = state.check_stop(now, request);

@@ -39,3 +39,20 @@ async fn one_store_of_three_may_stop_and_then_all_do() {
         assert!(wait::until("the node ends", READY_LIMIT, ended).await.success());
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_question_about_a_replaced_store_is_refused() {
+    let mut cluster = Cluster::start_ready(3).await;
+    let former_id = store_of(&cluster.nodes()[0], &cluster.nodes()[2]).unwrap().to_string();
+    cluster.kill(2);
+    std::fs::remove_dir_all(cluster.nodes()[2].data_dir()).unwrap();
+    cluster.start(2);
+
+    wait::until("the former id is refused", READY_LIMIT, || async {
+        let answer = cluster.nodes()[0].ctl(&["store", "may-stop", &former_id]);
+        let is_refused = answer.as_ref().is_err_and(|error| error.to_string().contains("is removed or replaced"));
+        anyhow::ensure!(is_refused, "{answer:?}");
+        Ok(())
+    })
+    .await;
+}
