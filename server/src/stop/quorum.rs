@@ -80,7 +80,10 @@ async fn ask_until_yes(node: &Node) -> bool {
 
         let now = SystemClock.now();
         if logged_at.is_none_or(|logged_at| now.since(logged_at) >= LOG_PAUSE) {
-            tracing::warn!(reason, "the node may not stop yet; a second signal overrules this");
+            tracing::warn!(
+                reason,
+                "the node may not stop yet; a second signal overrules this, and so does --stop-quorum-timeout"
+            );
             logged_at = Some(now);
         }
         SystemClock.sleep(ASK_PAUSE).await;
