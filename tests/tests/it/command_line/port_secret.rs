@@ -151,7 +151,7 @@ async fn frames_relays_and_sessions_need_the_proof() {
         let mut answer = [0xFF; 3];
         let session = async {
             let (mut socket, _) = channels.connect_for_session(&address).await?;
-            socket.write_all(b"\x00\x16\x12\x14\x0a\x08postgres\x12\x08postgres").await?;
+            socket.write_all(b"\x00\x16\x22\x14\x0a\x08postgres\x12\x08postgres").await?;
             socket.read_exact(&mut answer).await
         };
         assert_eq!(session.await.is_ok() && answer == *b"\0\0R", is_admitted);
