@@ -70,7 +70,9 @@ async fn deletes_parent_of_new_child(kv_plant: kv::planted::PlantedSlot, plant: 
     }
 
     local.elect_again();
-    rows(&mut connect(&node), "INSERT INTO child VALUES (1, 1)").await.unwrap();
+    // A commit waits for the release of a SHARE lock. KEY SHARE alone could still be in the deletion's way.
+    let insert = "BEGIN; SELECT FROM parent WHERE id = 1 FOR SHARE; INSERT INTO child VALUES (1, 1); COMMIT";
+    rows(&mut connect(&node), insert).await.unwrap();
     rows(&mut deleter, "COMMIT").await.is_ok()
 }
 

@@ -291,6 +291,7 @@ async fn a_move_is_no_login() {
     let startup = Startup { user: "clerk".into(), database: "postgres".into(), parameters, ..Startup::default() };
     let mut clerk = first.connect_local(startup).expect("the session is let in");
     clerk.take_parameter_changes();
+    value(&mut admin, "ALTER ROLE postgres PASSWORD 'first'").await;
     value(&mut admin, "ALTER ROLE clerk NOLOGIN CONNECTION LIMIT 0 PASSWORD 'changed'").await;
     value(&mut admin, "ALTER ROLE clerk SET TimeZone = 'Asia/Tokyo'").await;
 
