@@ -36,6 +36,7 @@ use crate::{
     notification::{Notification, PendingNotifications},
     resources::SessionResources,
     sequence::Sequences,
+    table_locks::NoticeSink,
 };
 pub(crate) use activity::MigratableActivity;
 pub use registry::Backends;
@@ -92,6 +93,12 @@ struct ClientConnection {
     is_internal: bool,
     system_user: Option<String>,
     cancel_key: OnceLock<Bytes>,
+}
+
+impl NoticeSink for Backend {
+    fn notice(&self, notice: SqlError) {
+        Backend::notice(self, notice);
+    }
 }
 
 impl Backend {

@@ -68,7 +68,7 @@ use kv::{CommitOptions, CommitTsFloor, Instant, OnLocked, RowLock, RowLockMode, 
 use parking_lot::Mutex;
 
 use self::prepared::PreparedTransactions;
-use crate::{backend::Backend, config::GatewayConfig};
+use crate::config::GatewayConfig;
 
 pub use self::weak::WeakLockRequest;
 
@@ -83,6 +83,12 @@ pub(crate) const MAX_PAUSE: Duration = Duration::from_millis(200);
 const FIRST_LOOK: Duration = Duration::from_millis(5);
 const LOOK: Duration = Duration::from_millis(400);
 
+/// A session, as its table locks see it.
+pub trait NoticeSink: Send + Sync + 'static {
+    /// Queues a notice for the session's client.
+    fn notice(&self, notice: SqlError);
+}
+
 /// A session's strong table locks: those in modes above ROW EXCLUSIVE, as DDL takes them. Every live node must
 /// acknowledge such a lock. A plain oid is one of the session's database.
 pub struct TableLocks {
@@ -91,7 +97,7 @@ pub struct TableLocks {
     session_id: SessionId,
     database: u32,
     /// The session that gets the notices. A prepared transaction has none.
-    backend: Weak<Backend>,
+    backend: Option<Weak<dyn NoticeSink>>,
     state: Mutex<State>,
 }
 
@@ -139,7 +145,7 @@ impl TableLocks {
         catalog: Arc<LeasedCatalog>,
         me: SessionId,
         database: u32,
-        backend: Weak<Backend>,
+        backend: Option<Weak<dyn NoticeSink>>,
     ) -> Arc<Self> {
         Arc::new(TableLocks { config, catalog, session_id: me, database, backend, state: Mutex::default() })
     }
@@ -151,7 +157,7 @@ impl TableLocks {
         record: &PreparedRecord,
     ) -> Arc<Self> {
         let holder = SessionId { gateway: record.start_ts, pid: PREPARED_PID };
-        Self::new(config.clone(), Arc::clone(catalog), holder, record.database, Weak::new())
+        Self::new(config.clone(), Arc::clone(catalog), holder, record.database, None)
     }
 
     fn relation(&self, oid: u32) -> RelationId {

@@ -326,7 +326,7 @@ impl TableLocks {
     /// Tells the log and the client that the lock on `table` waits for a node that does not answer.
     fn explain_silence(&self, table: u32) {
         tracing::info!(table, pid = self.session_id.pid, "a table lock waits for the lease of a silent node");
-        if let Some(backend) = self.backend.upgrade() {
+        if let Some(backend) = self.backend.as_ref().and_then(std::sync::Weak::upgrade) {
             let message = "the table lock had to wait for a node that does not answer";
             let detail = "Such a node may use the table until its lease ends, which takes up to 10 s.";
             backend.notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message).with_detail(detail));

@@ -225,7 +225,7 @@ impl Transaction {
             Arc::clone(catalog),
             session_id,
             database,
-            Arc::downgrade(backend),
+            Some(Arc::<Backend>::downgrade(backend)),
         );
         let counters = table::counters::SessionCounters::new(gateway.node_counters(), database);
 
