@@ -29,6 +29,7 @@ use proto::{
     units::{parse_duration, parse_size},
     wire::Build,
 };
+use tools::units::DAY;
 
 use crate::{container, memory::Budget};
 
@@ -49,6 +50,9 @@ const JOIN_ADVICE: &str = "name the founders' gRPC addresses, or this node's own
 /// The default rate of the scrubber, in bytes a second. At this pace a terabyte takes a day and a half.
 const SCRUB_RATE: u64 = 8 << 20;
 
+/// The default of `--session-balance-interval`.
+const SESSION_BALANCE_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The defaults of the flags `--stop-…`. The files in `packaging` allow a stop their sum.
 const STOP_TIMES: StopTimes = StopTimes {
     // Another node can stop in all its phases, and start again.
@@ -61,8 +65,6 @@ const STOP_TIMES: StopTimes = StopTimes {
 };
 /// The default of `--stop-transaction-timeout` with `--container`. Docker kills a container 10 s after its SIGTERM.
 const CONTAINER_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest time for a phase of a stop.
-const STOP_TIME_MAX: Duration = Duration::from_hours(24);
 
 /// Flags of `start`; the same names are the keys of `--config`. A flag wins over the file.
 #[derive(Args, Clone, Debug, Default)]
@@ -108,6 +110,9 @@ pub struct StartOptions {
     /// The load balancers whose connections to the SQL port begin with a header of the PROXY protocol [default: none]
     #[arg(long, value_name = "CIDR,…", value_delimiter = ',', value_parser = proxy_protocol::parse_network)]
     pub proxy_protocol_from: Option<Vec<IpNet>>,
+    /// How often the node compares its number of sessions with the others', and lets a surplus of a proxy's sessions move; 0 disables that [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_duration(text, Some("s"), Duration::ZERO..=DAY))]
+    pub session_balance_interval: Option<Duration>,
     /// The locale of a new cluster, such as en_US.UTF-8: that of its built-in databases, and of each database that names
     /// none. Give every founder the same; a cluster that exists keeps its own [default: text sorts by its bytes]
     #[arg(long, value_name = "NAME", value_parser = parse_locale)]
@@ -155,7 +160,7 @@ pub struct StopOptions {
 }
 
 fn parse_stop_time(text: &str) -> anyhow::Result<Duration> {
-    parse_duration(text, Some("s"), Duration::ZERO..=STOP_TIME_MAX)
+    parse_duration(text, Some("s"), Duration::ZERO..=DAY)
 }
 
 /// The longest time of each [phase of a stop](crate::stop).
@@ -377,6 +382,8 @@ pub struct NodeSettings {
     pub memory: Budget,
     /// The rate at which the scrubber reads the store's files, in bytes a second. Zero disables the scrubber.
     pub scrub_rate: u64,
+    /// The pause between two comparisons of the nodes' numbers of sessions. Zero disables them.
+    pub session_balance_interval: Duration,
     /// The times of the phases in which the node stops.
     pub stop: StopTimes,
     /// The release, and the cluster versions that the node supports.
@@ -546,6 +553,7 @@ impl StartOptions {
             memory: self.memory.unwrap_or_default(),
             cluster_flags: self.cluster.into(),
             scrub_rate: self.scrub_rate.unwrap_or(SCRUB_RATE),
+            session_balance_interval: self.session_balance_interval.unwrap_or(SESSION_BALANCE_INTERVAL),
             stop: StopTimes::from_options(self.stop, is_container),
             #[cfg(feature = "test-flags")]
             build: self.cluster_versions.unwrap_or_else(Build::current),

@@ -308,6 +308,10 @@ impl Server {
         self.tasks.spawn_restartable("statement probe", move || probed.clone().probe());
         let logged = self.sql_listener.clone();
         self.tasks.spawn_restartable("log of lock waits", move || logged.clone().log_lock_waits());
+        let (balanced, interval) = (self.sql_listener.clone(), self.settings.session_balance_interval);
+        if !interval.is_zero() {
+            self.tasks.spawn_restartable("balance of sessions", move || balanced.clone().balance_sessions(interval));
+        }
         let certificates = self.certificates();
         self.tasks.spawn_restartable(expiry::TASK_NAME, move || certificates.clone().watch());
         console_api::start_recording(&self.console);

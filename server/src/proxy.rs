@@ -59,7 +59,7 @@ pub struct ProxyOptions {
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', default_value = DEFAULT_LISTEN)]
     join: Vec<String>,
     /// The HTTP address for /healthz, /readyz and /metrics.
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8081")]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8090")]
     http_listen: String,
     /// TLS for clients and to the nodes: the directory with ca.crt, proxy.crt and proxy.key. The files are read again when they change.
     #[arg(long, value_name = "DIR")]

@@ -41,7 +41,7 @@ use super::{
     backlog,
     guard::{BadFrame, Frame, MalformedMessage},
     keepalive::Keepalive,
-    listener::{Counters, Phase},
+    listener::{Counters, Phase, overdue_error},
     long_message::SkippedMessage,
     startup::fatal,
     wire::{Forfeit, MessageStream, WireError},
@@ -167,10 +167,20 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             self.session.count_abnormal_end(report.as_ref());
         }
         if let Some(report) = report {
+            self.log_failure_to_move(&report);
             self.stream.say().report(&report);
         }
 
         self.session.close().await;
+    }
+
+    /// Tells the operator of a session with an entry that a stop has ended, because its client had expected a move.
+    fn log_failure_to_move(&self, error: &SqlError) {
+        let is_stopping = *self.phase.borrow() >= Phase::Draining;
+        if is_stopping && self.mobility.is_some() && error.sqlstate == SqlState::ADMIN_SHUTDOWN {
+            let backend = self.session.backend();
+            tracing::warn!(pid = backend.pid, detail = error.detail, "a session has not moved, and is ended");
+        }
     }
 
     /// Handles one message. An error ends the connection.
@@ -268,8 +278,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let is_over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && may_drain);
         // Check for a shutdown before waiting. If the session has its own thread, the socket read blocks that thread,
         // so the `select!` below might never notice the shutdown.
+        let stop_error = if outside_transaction { SqlError::terminated } else { overdue_error };
         if gateway::thread::is_dedicated() && is_over(&self.phase.borrow()) {
-            return Err(MessageError::Statement(SqlError::terminated()));
+            return Err(MessageError::Statement(stop_error()));
         }
 
         let backend = Arc::clone(self.session.backend());
@@ -286,7 +297,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             let occasion = tokio::select! {
                 biased;
                 message = message => return message?.ok_or(MessageError::Disconnection),
-                _ = self.phase.wait_for(is_over) => return Err(MessageError::Statement(SqlError::terminated())),
+                _ = self.phase.wait_for(is_over) => return Err(MessageError::Statement(stop_error())),
                 error = cancel.terminated() => return Err(MessageError::Statement(error)),
                 () = backend.told(), if outside_transaction && !self.ignore_till_sync => None,
                 error = &mut idle => return Err(MessageError::Statement(error)),

@@ -105,6 +105,11 @@ pub enum Phase {
     Closing,
 }
 
+/// Returns the error of the sessions that are left in [`Phase::Closing`].
+pub(crate) fn overdue_error() -> SqlError {
+    SqlError::terminated().with_detail("The node stops, and cannot wait any longer for this session's transaction.")
+}
+
 /// The SQL port, with the state that all its connections share.
 pub struct SqlListener {
     /// The node's SQL layer (the gateway), which creates sessions. It is set once the node has joined its cluster.
@@ -253,7 +258,7 @@ impl SqlListener {
         if phase == Phase::Closing
             && let Some(gateway) = self.gateway()
         {
-            gateway.terminate_all();
+            gateway.terminate_all(&overdue_error());
         }
 
         self.tasks.wait().await;

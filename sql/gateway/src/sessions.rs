@@ -85,9 +85,9 @@ impl Gateway {
         self.backends.count(|other| other.pid != backend.pid && other.has_begun_since(since_us)) > 0
     }
 
-    /// Ends every session with 57P01.
-    pub fn terminate_all(&self) {
-        self.backends.terminate_all();
+    /// Ends every session with `error`.
+    pub fn terminate_all(&self, error: &SqlError) {
+        self.backends.terminate_all(error);
     }
 
     /// Handles a CancelRequest for a session on any node. A wrong secret or process id is silently ignored.

@@ -49,6 +49,7 @@ NEEDED_BY = {
 # The others, by the reason why no probe waits for an effect of theirs.
 EXEMPT = {
     "It acts only under more load, or on more data, than a light run has.": (
+        "balance of sessions",
         "cache eviction",
         "CPU shares",
         "memory watch",

@@ -3,6 +3,7 @@
 use std::{io, sync::atomic::Ordering, time::Duration};
 
 use catalog::error::{SqlError, SqlResult};
+use futures::FutureExt;
 use kv::Clock;
 use platform::clock::SystemClock;
 use prost::Message;
@@ -15,6 +16,7 @@ use tokio::{
 
 use super::{
     Network, SessionRelay,
+    balance::BalancePlan,
     handover::HANDOVER_TIMEOUT,
     messages::{self, Request, Signal, Ticket},
 };
@@ -46,12 +48,17 @@ pub(crate) enum Occasion<'a> {
     Stop { _turn: Option<SemaphorePermit<'a>> },
     /// Another node may lead the session's data.
     LeaderCheck,
+    /// The node at `address` has far fewer sessions, and it is the session's turn to go there.
+    Balance { address: String, _turn: SemaphorePermit<'a> },
 }
 
 /// The ability of a session with an entry to move.
 pub(crate) struct Mobility<'a> {
     relay: &'a SessionRelay,
     phase: watch::Receiver<Phase>,
+    plans: watch::Receiver<Option<BalancePlan>>,
+    /// The host that the session has drawn from the latest plan, until it tries to go there.
+    drawn_host: Option<String>,
     transactions_until_leader_check: u32,
     /// A stop does not move the session before this time.
     retry_at: Instant,
@@ -63,6 +70,8 @@ impl<'a> Mobility<'a> {
         Mobility {
             relay: &listener.relay,
             phase: listener.watch_phase(),
+            plans: listener.relay.plans.subscribe(),
+            drawn_host: None,
             transactions_until_leader_check: if origin == Origin::Proxy { 0 } else { TRANSACTIONS_PER_LEADER_CHECK },
             retry_at: Instant::now(),
             failed_moves: 0,
@@ -77,6 +86,15 @@ impl<'a> Mobility<'a> {
             return Some(Occasion::Stop { _turn: Some(turn) });
         }
 
+        if self.plans.has_changed().unwrap_or(false) {
+            self.draw_host();
+        }
+        if self.drawn_host.is_some()
+            && let Ok(turn) = relay.busy_departures.try_acquire()
+        {
+            return self.drawn_host.take().map(|address| Occasion::Balance { address, _turn: turn });
+        }
+
         if self.transactions_until_leader_check > 0 {
             self.transactions_until_leader_check -= 1;
             return None;
@@ -88,10 +106,26 @@ impl<'a> Mobility<'a> {
     /// Waits until an idle session is to move. Cancel-safe.
     pub async fn next_occasion(&mut self) -> Occasion<'a> {
         let relay = self.relay;
-        // The sender lives as long as the listener.
-        let _ = self.phase.wait_for(|phase| *phase != Phase::Serving).await;
+        loop {
+            // Both senders live as long as the listener.
+            tokio::select! {
+                biased;
+                () = self.phase.wait_for(|phase| *phase != Phase::Serving).map(drop) => break,
+                Ok(()) = self.plans.changed() => self.draw_host(),
+                Ok(turn) = relay.idle_departures.acquire(), if self.drawn_host.is_some() => {
+                    if let Some(address) = self.drawn_host.take() {
+                        return Occasion::Balance { address, _turn: turn };
+                    }
+                }
+            }
+        }
+
         SystemClock.sleep(self.retry_at.saturating_duration_since(Instant::now())).await;
         Occasion::Stop { _turn: relay.idle_departures.acquire().await.ok() }
+    }
+
+    fn draw_host(&mut self) {
+        self.drawn_host = self.plans.borrow_and_update().as_ref().and_then(BalancePlan::draw).map(str::to_owned);
     }
 
     /// Tries to move a session that rests outside of a transaction. If it has moved, the caller must call
@@ -129,7 +163,7 @@ impl<'a> Mobility<'a> {
             Ok(Err(format!("The session cannot move to another node, because {cause}.")))
         };
         let Some(network) = relay.network.get() else { return stays("there is none") };
-        let Some(address) = self.choose_host(network, occasion, session.backend().database.id).await else {
+        let Some(address) = self.choose_host(network, occasion, session).await else {
             return stays("none takes sessions");
         };
         if wire.is_inside_long_message() {
@@ -140,7 +174,7 @@ impl<'a> Mobility<'a> {
             Ok(state) => state.encode_to_vec(),
             Err(obstacle) => return Ok(Err(obstacle.to_string())),
         };
-        let is_optional = matches!(occasion, Occasion::LeaderCheck);
+        let is_optional = !matches!(occasion, Occasion::Stop { .. });
         let outcome = timeout(MOVE_TIMEOUT, transfer(network, &address, is_optional, &state, wire)).await;
         let Err(error) = outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) else {
             // The copy has not heard of a `pg_terminate_backend` during the move.
@@ -159,11 +193,21 @@ impl<'a> Mobility<'a> {
     }
 
     /// Returns the gRPC address of the node to which the session is to go.
-    async fn choose_host(&self, network: &Network, occasion: &Occasion<'_>, database: u32) -> Option<String> {
-        if matches!(occasion, Occasion::LeaderCheck) {
-            return timeout(HANDOVER_TIMEOUT, network.peers.find_leader(database)).await.ok()?.ok()?;
+    async fn choose_host(&self, network: &Network, occasion: &Occasion<'_>, session: &mut Session) -> Option<String> {
+        match occasion {
+            Occasion::Stop { .. } => self.choose_least_loaded(network).await,
+            Occasion::LeaderCheck => {
+                let leader = network.peers.find_leader(session.backend().database.id);
+                timeout(HANDOVER_TIMEOUT, leader).await.ok()?.ok()?
+            }
+            // A session that follows its data would come back, and a holder of a lock may lose its place in the queue.
+            Occasion::Balance { address, .. } => {
+                (!session.asks_for_relay() && !session.backend().advisory.holds_any()).then(|| address.clone())
+            }
         }
+    }
 
+    async fn choose_least_loaded(&self, network: &Network) -> Option<String> {
         network.hosts.set_members(network.peers.other_members());
         let ready = network.hosts.ready_members().await;
         // The node with the fewest sessions may be one that refuses this session.

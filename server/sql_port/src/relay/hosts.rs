@@ -26,7 +26,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::messages::{self, HostRequest, HostStatus, Refusal, Request};
+use super::messages::{self, HostRequest, HostResponse, HostStatus, Refusal, Request};
 
 /// The pause between two pings.
 pub(crate) const PING_PAUSE: Duration = Duration::from_millis(250);
@@ -168,10 +168,18 @@ impl Hosts {
     /// Sends a request on a new connection, and returns that with a duplicate of its descriptor if the request is
     /// granted. The caller must limit the wait.
     pub(crate) async fn call(&self, address: &str, request: Request) -> Result<(Box<dyn Socket>, OwnedFd), Refusal> {
-        let (mut socket, descriptor) = self.channels.connect_for_session(address).await?;
-        messages::send(&mut socket, &HostRequest { request: Some(request) }).await?;
-        messages::receive_grant(&mut socket).await?;
-        Ok((socket, descriptor))
+        let exchange = async {
+            let (mut socket, descriptor) = self.channels.connect_for_session(address).await?;
+            messages::send(&mut socket, &HostRequest { request: Some(request) }).await?;
+            let response: HostResponse = messages::receive(&mut socket).await?;
+            Ok(response.refusal.map_or(Ok((socket, descriptor)), Err))
+        };
+        exchange.await.map_err(explain_failure)?
+    }
+
+    /// Pings a host on a connection of its own.
+    pub(super) async fn ping_once(&self, address: &str) -> io::Result<HostStatus> {
+        timeout(PING_TIMEOUT, self.ping(address, &mut None)).await?
     }
 
     async fn keep_pinging(self: Arc<Self>, host: Arc<Host>) {
@@ -210,5 +218,21 @@ impl Hosts {
     fn forget_if_unused(&self, host: &Arc<Host>) -> bool {
         let mut by_address = self.by_address.lock();
         Arc::strong_count(host) == 2 && by_address.remove(&host.address).is_some()
+    }
+}
+
+/// Names the usual causes if a port has taken the connection, and has then not answered as a host does.
+fn explain_failure(error: io::Error) -> Refusal {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
+
+    match error.kind() {
+        UnexpectedEof | ConnectionReset | BrokenPipe => Refusal::because(
+            "the port closes the connection without an answer. Check that it is the gRPC port of a node later than \
+             release 0.2, and that both sides have --certs-dir or neither",
+        ),
+        InvalidData => Refusal::because(format!(
+            "TLS has failed ({error}). Check that both sides have --certs-dir, with certificates of the same CA"
+        )),
+        _ => error.into(),
     }
 }

@@ -15,7 +15,8 @@
 //!
 //! # A move
 //!
-//! The host knows where a transaction ends, so it begins a move: when it stops, or when another node leads the data.
+//! The host knows where a transaction ends, so it begins a move: when it stops, when another node leads the data, or
+//! when another has far fewer sessions (`balance`).
 //!
 //! ```text
 //!        entry                      old host                      new host
@@ -45,6 +46,7 @@
 //! An entry that stops cannot keep its clients. It ends their input, so that the host answers all that it has got.
 
 mod arrival;
+mod balance;
 pub(crate) mod departure;
 pub(crate) mod entry;
 mod forwarder;
@@ -62,11 +64,11 @@ use std::{
 use futures::{channel::oneshot, future::BoxFuture};
 use parking_lot::Mutex;
 use platform::{channels::Channels, clock::Tasks, descriptors::Descriptors};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
-use self::{arrival::Redeemer, hosts::Hosts, messages::Ticket};
+use self::{arrival::Redeemer, balance::BalancePlan, hosts::Hosts, messages::Ticket};
 
-/// The most idle sessions that leave a stopping node at once, and the most busy ones. Where CPU time is short, more would
+/// The most idle sessions that leave a node at once, and the most busy ones. Where CPU time is short, more would
 /// be no faster, and each would come closer to its timeout.
 const DEPARTURES_MAX: usize = 16;
 
@@ -108,6 +110,8 @@ pub struct SessionRelay {
     idle_departures: Semaphore,
     /// The turns of sessions whose transaction has just ended. They never wait long enough to get one of the others.
     busy_departures: Semaphore,
+    /// The latest plan for this node's surplus of sessions. Each session that can move has a receiver.
+    plans: watch::Sender<Option<BalancePlan>>,
     /// The copies of sessions that wait for their entries.
     tickets: Mutex<HashMap<Ticket, oneshot::Sender<Redeemer>>>,
 }
@@ -124,6 +128,7 @@ impl Default for SessionRelay {
             failed_moves_total: AtomicU64::new(0),
             idle_departures: Semaphore::new(departures),
             busy_departures: Semaphore::new(departures),
+            plans: watch::Sender::new(None),
             tickets: Mutex::default(),
         }
     }

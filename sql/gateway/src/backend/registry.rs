@@ -144,9 +144,9 @@ impl Backends {
         self.by_pid.lock().values().filter(|backend| is_wanted(backend)).count()
     }
 
-    /// Ends every session with 57P01.
-    pub(crate) fn terminate_all(&self) {
-        self.by_pid.lock().values().for_each(|backend| backend.cancel.terminate(SqlError::terminated()));
+    /// Ends every session with `error`.
+    pub(crate) fn terminate_all(&self, error: &SqlError) {
+        self.by_pid.lock().values().for_each(|backend| backend.cancel.terminate(error.clone()));
     }
 
     /// Terminates the sessions that hold advisory locks. Called when this node's catalog lease has expired: other nodes

@@ -43,16 +43,19 @@ struct Proxy {
 impl Proxy {
     /// Starts a proxy that is told only of the first node, and waits until it is ready.
     async fn start(cluster: &Cluster, flags: &[&str]) -> Proxy {
+        let proxy = Proxy::launch(cluster, &cluster.nodes()[0].address(), flags);
+        wait::until("the proxy is ready", LIMIT, || async { proxy.get("/readyz") }).await;
+        proxy
+    }
+
+    fn launch(cluster: &Cluster, join: &str, flags: &[&str]) -> Proxy {
         let sql = Port::reserve();
         let http = Port::reserve();
         let log = File::create(cluster.dir().join("proxy.log")).unwrap();
         let mut command = Command::new(binary());
         command.args(["proxy", "--listen", &sql.address(), "--http-listen", &http.address()]);
-        command.args(["--join", &cluster.nodes()[0].address()]).args(flags);
-
-        let proxy = Proxy { process: command.stdout(Stdio::null()).stderr(log).spawn().unwrap(), sql, http };
-        wait::until("the proxy is ready", LIMIT, || async { proxy.get("/readyz") }).await;
-        proxy
+        command.args(["--join", join]).args(flags);
+        Proxy { process: command.stdout(Stdio::null()).stderr(log).spawn().unwrap(), sql, http }
     }
 
     fn get(&self, path: &str) -> Result<String> {
@@ -166,6 +169,8 @@ async fn a_session_moves_with_its_statements_its_settings_and_its_cancel_key() {
     let session = proxy.session_on(old_host).await;
     let in_transaction = proxy.session_on(old_host).await;
     let temporary = proxy.session_on(old_host).await;
+    let waiting = proxy.session_on(old_host).await;
+    rows(&waiting.client, "BEGIN").await;
     rows(&session.client, "SET ROLE ann; SET TimeZone = 'Asia/Tokyo'").await;
     let insert = session.client.prepare("INSERT INTO t VALUES ($1)").await.unwrap();
     rows(&in_transaction.client, "BEGIN; INSERT INTO t VALUES (-1)").await;
@@ -200,8 +205,13 @@ async fn a_session_moves_with_its_statements_its_settings_and_its_cancel_key() {
 
     // A session never goes on without its temporary table.
     assert_eq!(rows(&temporary.client, "TABLE kept").await, "7");
-    old_host.signal(Signal::INT);
-    assert_eq!(temporary.end().await, Some(SqlState::ADMIN_SHUTDOWN));
+    let hurry = async {
+        old_host.signal(Signal::INT);
+        assert_eq!(temporary.end().await, Some(SqlState::ADMIN_SHUTDOWN));
+    };
+    let error = tokio::join!(waiting.client.batch_execute("SELECT pg_sleep(3600)"), hurry).0.unwrap_err();
+    let detail = error.as_db_error().and_then(|error| error.detail());
+    assert_eq!(detail, Some("The node stops, and cannot wait any longer for this session's transaction."));
     assert_ne!(proxy.session().await.port().await, old_host.sql_port());
 }
 
@@ -291,6 +301,53 @@ async fn the_proxy_follows_the_nodes_and_ends_the_sessions_of_one_that_hangs() {
     proxy.signal(Signal::TERM);
     proxy.signal(Signal::INT);
     assert_eq!(bystander.end().await, Some(SqlState::ADMIN_SHUTDOWN));
+}
+
+#[tokio::test]
+async fn a_new_node_gets_a_share_of_the_sessions_but_none_that_must_stay() {
+    let (mut cluster, proxy) = start(&["--session-balance-interval=200ms"]).await;
+    let mut movable = Vec::new();
+    for n in 0..36 {
+        movable.push(proxy.session().await);
+        rows(&movable[n].client, &format!("SET app.n = {n}")).await;
+    }
+    let mut bound = Vec::new();
+    for n in 0..6 {
+        for sql in [format!("SELECT pg_advisory_lock({n})"), "CREATE TEMP TABLE kept ()".to_owned()] {
+            let session = proxy.session().await;
+            rows(&session.client, &sql).await;
+            bound.push((session.port().await, session));
+        }
+    }
+
+    let added = cluster.join();
+    wait::until("idle sessions move to the new node", LIMIT, || async {
+        ensure!(scrape(&cluster.nodes()[added]).await?.get("flaredb_sql_sessions") >= Some(&8.0));
+        Ok(())
+    })
+    .await;
+    for (n, session) in movable.iter().enumerate() {
+        assert_eq!(rows(&session.client, "SHOW app.n").await, n.to_string());
+    }
+    for (port, session) in bound {
+        assert_eq!(session.port().await, port);
+    }
+}
+
+#[tokio::test]
+async fn a_proxy_names_the_likely_mistake_if_no_node_understands_it() {
+    let cluster = Cluster::start_secured(1);
+    let node = &cluster.nodes()[0];
+    for join in [node.address(), format!("127.0.0.1:{}", node.sql_port())] {
+        let proxy = Proxy::launch(&cluster, &join, &[]);
+        let target = format!("postgresql://postgres@{}/postgres", proxy.sql.address());
+        wait::until("the refusal has advice", LIMIT, || async {
+            let refusal = output(Command::new("psql").args(["-Xwc", "", &target])).unwrap_err().to_string();
+            ensure!(refusal.contains("the gRPC port of a node") && refusal.contains("--certs-dir"), "{refusal}");
+            Ok(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test]
