@@ -26,10 +26,9 @@ use platform::{
 use proto::{
     placement::is_label_word,
     settings::{ClusterSettings, Setting},
-    units::{parse_duration, parse_size},
+    units::{DAY, parse_duration, parse_size},
     wire::Build,
 };
-use tools::units::DAY;
 
 use crate::{container, memory::Budget};
 
@@ -110,7 +109,7 @@ pub struct StartOptions {
     /// The load balancers whose connections to the SQL port begin with a header of the PROXY protocol [default: none]
     #[arg(long, value_name = "CIDR,…", value_delimiter = ',', value_parser = proxy_protocol::parse_network)]
     pub proxy_protocol_from: Option<Vec<IpNet>>,
-    /// How often the node compares its number of sessions with the others', and lets a surplus of a proxy's sessions move; 0 disables that [default: 10s]
+    /// How often the node compares its number of sessions with the others', and lets its surplus move, if that came through a proxy or the relay; 0 disables that [default: 10s]
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_duration(text, Some("s"), Duration::ZERO..=DAY))]
     pub session_balance_interval: Option<Duration>,
     /// The locale of a new cluster, such as en_US.UTF-8: that of its built-in databases, and of each database that names

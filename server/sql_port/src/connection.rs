@@ -278,7 +278,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let is_over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && may_drain);
         // Check for a shutdown before waiting. If the session has its own thread, the socket read blocks that thread,
         // so the `select!` below might never notice the shutdown.
-        let stop_error = if outside_transaction { SqlError::terminated } else { overdue_error };
+        let stop_error =
+            if outside_transaction && self.mobility.is_none() { SqlError::terminated } else { overdue_error };
         if gateway::thread::is_dedicated() && is_over(&self.phase.borrow()) {
             return Err(MessageError::Statement(stop_error()));
         }

@@ -107,7 +107,7 @@ pub enum Phase {
 
 /// Returns the error of the sessions that are left in [`Phase::Closing`].
 pub(crate) fn overdue_error() -> SqlError {
-    SqlError::terminated().with_detail("The node stops, and cannot wait any longer for this session's transaction.")
+    SqlError::terminated().with_detail("The node stops, and cannot wait any longer for this session.")
 }
 
 /// The SQL port, with the state that all its connections share.

@@ -16,7 +16,8 @@ from tests.faults.maintenance.cluster import STEP_SECONDS, connect
 from tests.harness.checks import wait_for
 from tests.harness.proxy import Proxy
 
-FLAGS = ("--stop-unready-time", "0s")
+# Each move is one of the stop.
+FLAGS = ("--stop-unready-time", "0s", "--session-balance-interval", "0s")
 VICTIMS = ("the old host", "a new host", "the proxy")
 SESSIONS = 48
 ROLES = 4

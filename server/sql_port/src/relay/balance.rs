@@ -5,14 +5,17 @@
 //! none. Busy and idle sessions have the same chance, because only the busy ones carry load.
 //!
 //! A node sheds only what it has above the mean, and each host gets a part of that in proportion to what it lacks. So
-//! nodes that shed at once do not overfill a host, although they know nothing of each other's plans.
+//! nodes that shed at once hardly overfill a host, although they know nothing of each other's plans.
+//!
+//! A move that fails can hold its session up for seconds, for example if the entry cannot reach the host. So the first
+//! failure withdraws the host's share, and the host gets its next one after a pause that doubles each time.
 
 use std::{
     collections::BTreeMap,
     f64::consts::GOLDEN_RATIO,
     sync::{
         Arc,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
@@ -20,6 +23,7 @@ use std::{
 use futures::future::join_all;
 use kv::Clock;
 use platform::clock::SystemClock;
+use uuid::Uuid;
 
 use crate::SqlListener;
 
@@ -28,47 +32,71 @@ const TOLERATED_SESSIONS: u32 = 4;
 const TOLERATED_SHARE: f64 = 0.25;
 /// A host gets sessions once it has been ready at this many looks in a row, so that one that keeps crashing gets none.
 const STEADY_LOOKS: u32 = 3;
+/// The most looks for which a host is passed over after failed moves.
+const PAUSE_LOOKS_MAX: u32 = 360;
 
-/// The shares of a node's sessions that are to move to other hosts.
+/// The part of a node's sessions that is to move to one host.
+#[derive(Debug)]
+pub(crate) struct Share {
+    /// The gRPC address of the host.
+    pub address: String,
+    fraction: f64,
+    has_failed: AtomicBool,
+}
+
+impl Share {
+    /// Returns whether a move has failed, so that no further session is to try.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    /// Withdraws the share, because a move to its host has failed. Returns whether that was the first to fail.
+    pub fn fail(&self) -> bool {
+        !self.has_failed.swap(true, Ordering::Relaxed)
+    }
+}
+
+/// The shares of a node's sessions that are to move to other hosts. They add up to less than all.
 #[derive(Debug)]
 pub(super) struct BalancePlan {
-    /// The gRPC address of each host, and its share. The shares add up to less than 1.
-    shares: Vec<(String, f64)>,
+    shares: Vec<Arc<Share>>,
     draws: AtomicU32,
 }
 
 impl BalancePlan {
-    /// Returns the host to which one more session is to move, if any.
-    pub fn draw(&self) -> Option<&str> {
+    /// Returns the share to which one more session belongs, if any.
+    pub fn draw(&self) -> Option<&Arc<Share>> {
         // These multiples fill the unit interval evenly, so that even a few sessions keep the shares.
         let position = (f64::from(self.draws.fetch_add(1, Ordering::Relaxed)) * GOLDEN_RATIO).fract();
         let mut end = 0.0;
-        let (address, _) = self.shares.iter().find(|(_, share)| {
-            end += share;
+        self.shares.iter().find(|share| {
+            end += share.fraction;
             position < end
-        })?;
-        Some(address)
+        })
     }
+}
+
+/// What a node remembers of a host that has been ready at each look since some time.
+struct Candidate {
+    /// The number of looks that must still pass before it gets a share.
+    looks_left: u32,
+    /// The length of its last wait, which each failed share doubles.
+    pause_looks: u32,
 }
 
 /// What a node remembers of its looks at the others.
 #[derive(Default)]
 struct Balancer {
-    looks: u32,
-    /// The number of looks in a row at which each host has been ready.
-    ready_looks: BTreeMap<String, u32>,
+    /// Where the last plan's draws began. Plans that began alike would all draw the same sessions and hosts.
+    first_draw: u32,
+    candidates: BTreeMap<String, Candidate>,
+    last_shares: Vec<Arc<Share>>,
 }
 
 impl Balancer {
     /// Takes the numbers of sessions of this node and of all ready hosts. Returns `None` if they are even enough.
     fn plan(&mut self, own_sessions: u32, mut hosts: BTreeMap<String, u32>) -> Option<BalancePlan> {
-        self.looks = self.looks.wrapping_add(1);
-        self.ready_looks.retain(|address, _| hosts.contains_key(address));
-        hosts.retain(|address, _| {
-            let looks = self.ready_looks.entry(address.clone()).or_default();
-            *looks = STEADY_LOOKS.min(*looks + 1);
-            *looks == STEADY_LOOKS
-        });
+        self.keep_steady(&mut hosts);
 
         let own = f64::from(own_sessions);
         let mean = (own + hosts.values().copied().map(f64::from).sum::<f64>()) / (hosts.len() + 1) as f64;
@@ -77,12 +105,33 @@ impl Balancer {
             return None;
         }
 
-        let lacks = hosts.into_iter().map(|(address, sessions)| (address, mean - f64::from(sessions)));
-        let mut shares = Vec::from_iter(lacks.filter(|(_, lack)| *lack > 0.0));
-        let total_lack: f64 = shares.iter().map(|(_, lack)| lack).sum();
-        shares.iter_mut().for_each(|(_, share)| *share *= (own - mean) / own / total_lack);
-        // Each plan begins elsewhere, or it might always draw the same sessions, which may be unable to move.
-        Some(BalancePlan { shares, draws: AtomicU32::new(self.looks) })
+        hosts.retain(|_, sessions| f64::from(*sessions) < mean);
+        let total_lack: f64 = hosts.values().map(|sessions| mean - f64::from(*sessions)).sum();
+        self.last_shares.extend(hosts.into_iter().map(|(address, sessions)| {
+            let fraction = (own - mean) / own * (mean - f64::from(sessions)) / total_lack;
+            Arc::new(Share { address, fraction, has_failed: AtomicBool::new(false) })
+        }));
+        self.first_draw = self.first_draw.wrapping_add(1);
+        Some(BalancePlan { shares: self.last_shares.clone(), draws: AtomicU32::new(self.first_draw) })
+    }
+
+    /// Counts a look, and removes the ready `hosts` that must still wait.
+    fn keep_steady(&mut self, hosts: &mut BTreeMap<String, u32>) {
+        self.candidates.retain(|address, _| hosts.contains_key(address));
+        for share in self.last_shares.drain(..) {
+            let Some(candidate) = self.candidates.get_mut(&share.address) else { continue };
+            if share.has_failed() {
+                candidate.pause_looks = PAUSE_LOOKS_MAX.min(2 * candidate.pause_looks);
+                candidate.looks_left = candidate.pause_looks;
+            }
+        }
+
+        hosts.retain(|address, _| {
+            let newcomer = Candidate { looks_left: STEADY_LOOKS, pause_looks: STEADY_LOOKS };
+            let candidate = self.candidates.entry(address.clone()).or_insert(newcomer);
+            candidate.looks_left = candidate.looks_left.saturating_sub(1);
+            candidate.looks_left == 0
+        });
     }
 }
 
@@ -90,7 +139,7 @@ impl SqlListener {
     /// Compares this node's number of sessions with the others' once in each `interval`, and lets a surplus move. Never
     /// completes.
     pub async fn balance_sessions(self: Arc<Self>, interval: Duration) {
-        let mut balancer = Balancer::default();
+        let mut balancer = Balancer { first_draw: Uuid::new_v4().as_fields().0, ..Balancer::default() };
         loop {
             SystemClock.sleep(interval).await;
             let may_shed = self.relay.plans.receiver_count() > 0 && self.open_sessions() as u32 > TOLERATED_SESSIONS;
@@ -130,9 +179,9 @@ mod tests {
         for (node, balancer) in balancers.iter_mut().enumerate() {
             let others = before.iter().enumerate().filter(|(other, _)| *other != node);
             let plan = balancer.plan(before[node], others.map(|(other, count)| (other.to_string(), *count)).collect());
-            for host in (0..before[node]).filter_map(|_| plan.as_ref()?.draw()) {
+            for share in (0..before[node]).filter_map(|_| plan.as_ref()?.draw()) {
                 sessions[node] -= 1;
-                sessions[host.parse::<usize>().unwrap()] += 1;
+                sessions[share.address.parse::<usize>().unwrap()] += 1;
                 moves += 1;
             }
         }
@@ -163,10 +212,20 @@ mod tests {
     #[test]
     fn a_host_that_keeps_failing_gets_nothing() {
         let mut balancer = Balancer::default();
-        for look in 0..20 {
-            let ready_hosts = (look % STEADY_LOOKS != 0).then(|| ("flapping".to_owned(), 0));
+        for look in 0..20_u32 {
+            let ready_hosts = (!look.is_multiple_of(STEADY_LOOKS)).then(|| ("flapping".to_owned(), 0));
             assert!(balancer.plan(100, BTreeMap::from_iter(ready_hosts)).is_none());
         }
+    }
+
+    #[test]
+    fn a_host_to_which_moves_fail_is_tried_ever_more_rarely() {
+        let mut balancer = Balancer::default();
+        let attempts = (1..=100).filter(|_| {
+            let plan = balancer.plan(100, BTreeMap::from([("unreachable".to_owned(), 0)]));
+            plan.is_some_and(|plan| plan.shares[0].fail())
+        });
+        assert_eq!(Vec::from_iter(attempts), [3, 9, 21, 45, 93]);
     }
 
     #[test]

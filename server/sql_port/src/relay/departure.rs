@@ -1,6 +1,10 @@
 //! The old host's side of a move: decides when a session leaves and where it goes, and hands it over.
 
-use std::{io, sync::atomic::Ordering, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use catalog::error::{SqlError, SqlResult};
 use futures::FutureExt;
@@ -16,7 +20,7 @@ use tokio::{
 
 use super::{
     Network, SessionRelay,
-    balance::BalancePlan,
+    balance::{BalancePlan, Share},
     handover::HANDOVER_TIMEOUT,
     messages::{self, Request, Signal, Ticket},
 };
@@ -48,8 +52,8 @@ pub(crate) enum Occasion<'a> {
     Stop { _turn: Option<SemaphorePermit<'a>> },
     /// Another node may lead the session's data.
     LeaderCheck,
-    /// The node at `address` has far fewer sessions, and it is the session's turn to go there.
-    Balance { address: String, _turn: SemaphorePermit<'a> },
+    /// The host of `share` has far fewer sessions, and it is the session's turn to go there.
+    Balance { share: Arc<Share>, _turn: SemaphorePermit<'a> },
 }
 
 /// The ability of a session with an entry to move.
@@ -57,11 +61,12 @@ pub(crate) struct Mobility<'a> {
     relay: &'a SessionRelay,
     phase: watch::Receiver<Phase>,
     plans: watch::Receiver<Option<BalancePlan>>,
-    /// The host that the session has drawn from the latest plan, until it tries to go there.
-    drawn_host: Option<String>,
+    /// What the session has drawn from the latest plan, until it tries to move.
+    drawn_share: Option<Arc<Share>>,
     transactions_until_leader_check: u32,
     /// A stop does not move the session before this time.
     retry_at: Instant,
+    /// The number of moves that have failed during the stop.
     failed_moves: usize,
 }
 
@@ -71,7 +76,7 @@ impl<'a> Mobility<'a> {
             relay: &listener.relay,
             phase: listener.watch_phase(),
             plans: listener.relay.plans.subscribe(),
-            drawn_host: None,
+            drawn_share: None,
             transactions_until_leader_check: if origin == Origin::Proxy { 0 } else { TRANSACTIONS_PER_LEADER_CHECK },
             retry_at: Instant::now(),
             failed_moves: 0,
@@ -87,12 +92,12 @@ impl<'a> Mobility<'a> {
         }
 
         if self.plans.has_changed().unwrap_or(false) {
-            self.draw_host();
+            self.draw_share();
         }
-        if self.drawn_host.is_some()
+        if self.drawn_share.is_some()
             && let Ok(turn) = relay.busy_departures.try_acquire()
         {
-            return self.drawn_host.take().map(|address| Occasion::Balance { address, _turn: turn });
+            return self.drawn_share.take().map(|share| Occasion::Balance { share, _turn: turn });
         }
 
         if self.transactions_until_leader_check > 0 {
@@ -111,10 +116,10 @@ impl<'a> Mobility<'a> {
             tokio::select! {
                 biased;
                 () = self.phase.wait_for(|phase| *phase != Phase::Serving).map(drop) => break,
-                Ok(()) = self.plans.changed() => self.draw_host(),
-                Ok(turn) = relay.idle_departures.acquire(), if self.drawn_host.is_some() => {
-                    if let Some(address) = self.drawn_host.take() {
-                        return Occasion::Balance { address, _turn: turn };
+                Ok(()) = self.plans.changed() => self.draw_share(),
+                Ok(turn) = relay.idle_departures.acquire(), if self.drawn_share.is_some() => {
+                    if let Some(share) = self.drawn_share.take() {
+                        return Occasion::Balance { share, _turn: turn };
                     }
                 }
             }
@@ -124,8 +129,8 @@ impl<'a> Mobility<'a> {
         Occasion::Stop { _turn: relay.idle_departures.acquire().await.ok() }
     }
 
-    fn draw_host(&mut self) {
-        self.drawn_host = self.plans.borrow_and_update().as_ref().and_then(BalancePlan::draw).map(str::to_owned);
+    fn draw_share(&mut self) {
+        self.drawn_share = self.plans.borrow_and_update().as_ref().and_then(BalancePlan::draw).cloned();
     }
 
     /// Tries to move a session that rests outside of a transaction. If it has moved, the caller must call
@@ -139,6 +144,9 @@ impl<'a> Mobility<'a> {
         wire: &mut MessageStream<S>,
     ) -> SqlResult<bool> {
         let Err(reason) = self.move_session(&occasion, session, wire).await? else { return Ok(true) };
+        if !matches!(occasion, Occasion::Stop { .. }) {
+            return Ok(false);
+        }
         if *self.phase.borrow() >= Phase::Draining {
             return Err(SqlError::terminated().with_detail(reason));
         }
@@ -185,8 +193,13 @@ impl<'a> Mobility<'a> {
         };
 
         tracing::debug!(address, %error, "a session has not moved");
+        if let Occasion::Balance { share, .. } = occasion
+            && share.fail()
+        {
+            tracing::warn!(address, %error, "a move for balance has failed, so that node gets no sessions for a while");
+        }
         relay.failed_moves_total.fetch_add(1, Ordering::Relaxed);
-        self.failed_moves += 1;
+        self.failed_moves += usize::from(!is_optional);
         Signal::Stay.encode(wire.say().0);
         session.cancel_migration().await?;
         stays(&format!("the last attempt has failed: {error}"))
@@ -201,8 +214,9 @@ impl<'a> Mobility<'a> {
                 timeout(HANDOVER_TIMEOUT, leader).await.ok()?.ok()?
             }
             // A session that follows its data would come back, and a holder of a lock may lose its place in the queue.
-            Occasion::Balance { address, .. } => {
-                (!session.asks_for_relay() && !session.backend().advisory.holds_any()).then(|| address.clone())
+            Occasion::Balance { share, .. } => {
+                let must_stay = session.asks_for_relay() || session.backend().advisory.holds_any();
+                (!must_stay && !share.has_failed()).then(|| share.address.clone())
             }
         }
     }

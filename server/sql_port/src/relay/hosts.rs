@@ -227,8 +227,8 @@ fn explain_failure(error: io::Error) -> Refusal {
 
     match error.kind() {
         UnexpectedEof | ConnectionReset | BrokenPipe => Refusal::because(
-            "the port closes the connection without an answer. Check that it is the gRPC port of a node later than \
-             release 0.2, and that both sides have --certs-dir or neither",
+            "the port closes the connection without an answer. If that lasts, check that it is the gRPC port of a node \
+             later than release 0.2, and that both sides have --certs-dir or neither",
         ),
         InvalidData => Refusal::because(format!(
             "TLS has failed ({error}). Check that both sides have --certs-dir, with certificates of the same CA"

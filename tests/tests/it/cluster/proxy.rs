@@ -211,7 +211,7 @@ async fn a_session_moves_with_its_statements_its_settings_and_its_cancel_key() {
     };
     let error = tokio::join!(waiting.client.batch_execute("SELECT pg_sleep(3600)"), hurry).0.unwrap_err();
     let detail = error.as_db_error().and_then(|error| error.detail());
-    assert_eq!(detail, Some("The node stops, and cannot wait any longer for this session's transaction."));
+    assert_eq!(detail, Some("The node stops, and cannot wait any longer for this session."));
     assert_ne!(proxy.session().await.port().await, old_host.sql_port());
 }
 
