@@ -71,10 +71,16 @@ impl SqlListener {
         let Ok(state) = MigratableSession::decode(bytes::Bytes::from(state)) else {
             return old_host.refuse(Refusal::because("the state of the session is malformed")).await;
         };
-        in_session(state.database(), self.run_copy(sql_node, old_host, state).boxed()).await
+        in_session(state.database(), self.run_copy(sql_node, old_host, state, is_optional).boxed()).await
     }
 
-    async fn run_copy(&self, sql_node: &Arc<SqlNode>, old_host: Caller, state: MigratableSession) -> io::Result<()> {
+    async fn run_copy(
+        &self,
+        sql_node: &Arc<SqlNode>,
+        old_host: Caller,
+        state: MigratableSession,
+        is_optional: bool,
+    ) -> io::Result<()> {
         let opening = async {
             let slot = self.claim_session(sql_node.gateway(), state.user())?;
             sql_node.accept_migration(&state).await.map(|session| (session, slot))
@@ -84,6 +90,10 @@ impl SqlListener {
             Err(error) => return old_host.refuse(unavailable(error)).await,
         };
         drop(state);
+        // Otherwise each such move would free a place for one more login, and the limits would bound nothing.
+        if is_optional && let Err(error) = sql_node.check_connection_limits(&session) {
+            return old_host.refuse(Refusal::ConnectionLimit(error.message.clone())).await;
+        }
 
         let (entry, unread_input) = timeout(TICKET_LIFETIME, self.await_entry(old_host).boxed()).await??;
         let mut wire: EntryStream = MessageStream::new(entry.socket, self.large_message_memory.clone());

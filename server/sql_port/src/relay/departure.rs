@@ -194,6 +194,7 @@ impl<'a> Mobility<'a> {
 
         tracing::debug!(address, %error, "a session has not moved");
         if let Occasion::Balance { share, .. } = occasion
+            && error.kind() != io::ErrorKind::QuotaExceeded
             && share.fail()
         {
             tracing::warn!(address, %error, "a move for balance has failed, so that node gets no sessions for a while");

@@ -165,7 +165,7 @@ pub enum Refusal {
     /// Another node may grant it.
     #[prost(string, tag = "1")]
     Unavailable(String),
-    /// The `CONNECTION LIMIT` of the role or the database is reached. The client gets 53300 with this message.
+    /// The `CONNECTION LIMIT` of the role or the database is reached. A new client gets 53300 with this message.
     #[prost(string, tag = "2")]
     ConnectionLimit(String),
 }
@@ -191,7 +191,10 @@ impl From<io::Error> for Refusal {
 
 impl From<Refusal> for io::Error {
     fn from(refusal: Refusal) -> Self {
-        io::Error::other(refusal.into_reason())
+        match refusal {
+            Refusal::Unavailable(reason) => io::Error::other(reason),
+            Refusal::ConnectionLimit(reason) => io::Error::new(io::ErrorKind::QuotaExceeded, reason),
+        }
     }
 }
 

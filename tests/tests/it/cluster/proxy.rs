@@ -114,11 +114,15 @@ struct Session {
 }
 
 impl Session {
-    /// Sends `header`, and then logs in.
     async fn open(address: &str, header: &[u8]) -> Result<Session> {
+        Session::open_as("postgres", address, header).await
+    }
+
+    /// Sends `header`, and then logs in.
+    async fn open_as(user: &str, address: &str, header: &[u8]) -> Result<Session> {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(header).await?;
-        let config: Config = "user=postgres dbname=postgres".parse()?;
+        let config: Config = format!("user={user} dbname=postgres").parse()?;
         let (client, connection) = config.connect_raw(stream, NoTls).await?;
         #[allow(clippy::disallowed_methods, reason = "a real client on a real runtime")]
         let connection = tokio::spawn(connection);
@@ -332,6 +336,27 @@ async fn a_new_node_gets_a_share_of_the_sessions_but_none_that_must_stay() {
     for (port, session) in bound {
         assert_eq!(session.port().await, port);
     }
+}
+
+#[tokio::test]
+async fn balance_keeps_to_the_connection_limits() {
+    let (mut cluster, proxy) = start(&["--session-balance-interval=200ms"]).await;
+    let admin = cluster.nodes()[0].connect().await.unwrap();
+    let mut sessions = Vec::new();
+    for _ in 0..24 {
+        sessions.push(Session::open_as("ann", &proxy.sql.address(), b"").await.unwrap());
+    }
+    rows(&admin, "ALTER ROLE ann CONNECTION LIMIT 1").await;
+
+    let added = cluster.join();
+    wait::until("many moves are refused", LIMIT, || async {
+        let metrics = scrape(&cluster.nodes()[0]).await?;
+        ensure!(metrics[r#"flaredb_sql_session_moves_total{outcome="failed"}"#] >= 5.0);
+        Ok(())
+    })
+    .await;
+    let ports = futures::future::join_all(sessions.iter().map(Session::port)).await;
+    assert!(ports.iter().filter(|port| **port == cluster.nodes()[added].sql_port()).count() <= 1, "{ports:?}");
 }
 
 #[tokio::test]

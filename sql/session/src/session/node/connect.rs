@@ -88,25 +88,34 @@ impl SqlNode {
             return Err(error.with_detail("User does not have CONNECT privilege.").fatal());
         }
 
-        // The session is created before the limits are checked, so that it counts itself.
-        let database_id = database.id;
-        let database_limit = database.connection_limit.unwrap_or(-1);
         let session = Session::new(Arc::clone(self), Arc::clone(catalog), &startup, role.oid, database)?;
-        // As in PostgreSQL, the limits of roles and databases leave replication connections and workers out.
-        let role_sessions =
-            self.gateway.backends().count(|backend| backend.role == role.oid && backend.is_client_backend());
-        let database_sessions =
-            self.gateway.backends().count(|backend| backend.database.id == database_id && backend.is_client_backend());
+        self.check_connection_limits(&session)?;
+        Ok(session)
+    }
+
+    /// Fails with 53300 if this node has more sessions of the role or the database of `session` than their limit allows.
+    /// That session counts too.
+    pub fn check_connection_limits(&self, session: &Session) -> SqlResult<()> {
+        let current = self.gateway.leased_catalog()?.current();
+        let own = session.backend();
+        // As in PostgreSQL, the limits leave superusers, replication connections and workers out.
+        let Some(role) = current.roles().by_oid(own.role).filter(|role| !role.superuser && !own.is_walsender()) else {
+            return Ok(());
+        };
+        let database = current.database_by_id(own.database.id).unwrap_or(&own.database);
+
+        let backends = self.gateway.backends();
+        let role_sessions = backends.count(|other| other.role == role.oid && other.is_client_backend());
+        let database_sessions = backends.count(|other| other.database.id == database.id && other.is_client_backend());
         for (kind, name, limit, sessions) in [
             ("role", &role.name, role.connection_limit, role_sessions),
-            ("database", name, database_limit, database_sessions),
+            ("database", &database.name, database.connection_limit.unwrap_or(-1), database_sessions),
         ] {
-            if !role.superuser && !startup.is_replication && usize::try_from(limit).is_ok_and(|limit| sessions > limit)
-            {
+            if usize::try_from(limit).is_ok_and(|limit| sessions > limit) {
                 return Err(sql_error!(TOO_MANY_CONNECTIONS, "too many connections for {kind} \"{name}\"").fatal());
             }
         }
-        Ok(session)
+        Ok(())
     }
 
     /// Creates a session like [`SqlNode::connect`], for a caller in this process rather than a network client.
