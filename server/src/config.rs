@@ -103,7 +103,7 @@ pub struct StartOptions {
     /// The memory limit of the process, such as 4GiB [default: a quarter of the machine's]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<Budget>,
-    /// The maximum number of sessions; more are refused with SQLSTATE 53300 [default: 1000]
+    /// The maximum number of sessions; more are refused with SQLSTATE 53300, or 57P03 if the cluster has other nodes [default: 1000]
     #[arg(long, value_name = "N")]
     pub max_connections: Option<usize>,
     /// The load balancers whose connections to the SQL port begin with a header of the PROXY protocol [default: none]

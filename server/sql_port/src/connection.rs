@@ -179,7 +179,14 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let is_stopping = *self.phase.borrow() >= Phase::Draining;
         if is_stopping && self.mobility.is_some() && error.sqlstate == SqlState::ADMIN_SHUTDOWN {
             let backend = self.session.backend();
-            tracing::warn!(pid = backend.pid, detail = error.detail, "a session has not moved, and is ended");
+            tracing::warn!(
+                pid = backend.pid,
+                user = backend.user,
+                database = backend.database.name,
+                client = backend.client_address(),
+                detail = error.detail,
+                "a session has not moved, and is ended"
+            );
         }
     }
 

@@ -11,7 +11,7 @@
 //! because they may be second names of a node. It keeps to one cluster as long as any node of that answers.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, VecDeque},
     io,
     net::SocketAddr,
     sync::{
@@ -48,7 +48,7 @@ use crate::{
     relay::{
         entry::{HostLink, RelayedSession, SessionEvent},
         hosts::{Host, Hosts, PING_PAUSE},
-        messages::{CancelKey, Client, Request},
+        messages::{CancelKey, Client, Refusal, Request},
     },
     startup::{self, Encryption, Opening, StartupFailure},
     wire::MessageStream,
@@ -210,8 +210,12 @@ impl Proxy {
 
     /// Lists the reasons why nodes take no sessions. Their addresses are left out, because strangers read it.
     fn describe_obstacles(&self, candidates: &[Arc<Host>]) -> String {
-        let hosts = if candidates.is_empty() { &self.seeds[..] } else { candidates };
-        join_reasons(hosts.iter().filter_map(|host| host.obstacle()).collect())
+        let reasons_of = |hosts: &[Arc<Host>]| join_reasons(hosts.iter().filter_map(|host| host.obstacle()).collect());
+        if candidates.is_empty() {
+            format!("at the addresses of --join, {}", reasons_of(&self.seeds))
+        } else {
+            reasons_of(candidates)
+        }
     }
 
     fn check_room(&self) -> Result<(), SqlError> {
@@ -313,14 +317,17 @@ impl Proxy {
         client.parameters = hello.parameters;
 
         let mut reasons = BTreeSet::new();
-        for host in self.candidates() {
+        let mut attempts = VecDeque::from_iter(self.candidates().into_iter().map(|host| (host, true)));
+        while let Some((host, needs_room)) = attempts.pop_front() {
             host.expect_session();
-            let opening = HostLink::open(&self.hosts, &host.address, Request::Connect(client.clone()));
-            reasons.insert(match timeout(NODE_TIMEOUT, opening).await {
-                Ok(Ok(link)) => return Ok(link),
-                Ok(Err(refusal)) => refusal.into_reason(),
-                Err(_) => "the node does not answer in time".to_owned(),
-            });
+            let request = Request::Connect(Client { needs_room, ..client.clone() });
+            let outcome = timeout(NODE_TIMEOUT, HostLink::open(&self.hosts, &host.address, request)).await;
+            match outcome.unwrap_or_else(|_| Err(Refusal::because("the node does not answer in time"))) {
+                Ok(link) => return Ok(link),
+                // Only a client that has logged in may learn of a limit. So if no node has room, one does the login.
+                Err(Refusal::ConnectionLimit(_)) if needs_room => attempts.push_back((host, false)),
+                Err(refusal) => reasons.extend([refusal.into_reason()]),
+            }
         }
 
         let reasons = if reasons.is_empty() { self.describe_obstacles(&[]) } else { join_reasons(reasons) };

@@ -1,6 +1,7 @@
 //! The old host's side of a move: decides when a session leaves and where it goes, and hands it over.
 
 use std::{
+    collections::BTreeSet,
     io,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -172,7 +173,7 @@ impl<'a> Mobility<'a> {
         };
         let Some(network) = relay.network.get() else { return stays("there is none") };
         let Some(address) = self.choose_host(network, occasion, session).await else {
-            return stays("none takes sessions");
+            return stays(&describe_refusals(network));
         };
         if wire.is_inside_long_message() {
             return stays("a long message of its client is arriving");
@@ -230,6 +231,12 @@ impl<'a> Mobility<'a> {
         host.expect_session();
         Some(host.address.clone())
     }
+}
+
+/// Says why no other node takes a session, as far as their pings tell.
+fn describe_refusals(network: &Network) -> String {
+    let reasons = BTreeSet::from_iter(network.hosts.members().iter().filter_map(|host| host.obstacle()));
+    reasons.iter().fold("none takes sessions".to_owned(), |text, reason| format!("{text} ({reason})"))
 }
 
 /// Performs the steps before the decision. If it fails or is dropped, `wire` still has all of the client's bytes.

@@ -153,9 +153,15 @@ impl SqlListener {
     }
 
     /// Takes the place of a client that has not logged in. Such clients leave places for half of the free sessions, so
-    /// that they cannot keep a stopping node's sessions out.
-    fn take_login_place(&self) -> Result<SemaphorePermit<'_>, Refusal> {
-        let (_, place) = self.take_place(false)?;
+    /// that they cannot keep a stopping node's sessions out. With `hello`, the limits of its role and database count too.
+    fn take_login_place(&self, hello: Option<&Startup>) -> Result<SemaphorePermit<'_>, Refusal> {
+        let (sql_node, place) = self.take_place(false)?;
+        if let Some(hello) = hello
+            && let (Ok(user), Ok(database)) = (startup::user(hello), startup::database(hello))
+            && let Err(error) = sql_node.check_room_for_login(user, database)
+        {
+            return Err(Refusal::ConnectionLimit(error.message.clone()));
+        }
         if self.sockets.available_permits() < self.session_permits.available_permits() / 2 {
             return Err(Refusal::because("too many connections wait for their login"));
         }
@@ -196,7 +202,11 @@ impl SqlListener {
 
     /// Logs the client of a proxy in, and runs its session.
     async fn host_client(&self, mut caller: Caller, client: Client) -> io::Result<()> {
-        let admission = describe_client(client).and_then(|described| Ok((described, self.take_login_place()?)));
+        let needs_room = client.needs_room;
+        let admission = describe_client(client).and_then(|(hello, client_info)| {
+            let place = self.take_login_place(needs_room.then_some(&hello))?;
+            Ok(((hello, client_info), place))
+        });
         let ((hello, client_info), _place) = match admission {
             Ok(admitted) => admitted,
             Err(refusal) => return caller.refuse(refusal).await,

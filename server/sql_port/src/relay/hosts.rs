@@ -231,7 +231,8 @@ fn explain_failure(error: io::Error) -> Refusal {
              later than release 0.2, and that both sides have --certs-dir or neither",
         ),
         InvalidData => Refusal::because(format!(
-            "TLS has failed ({error}). Check that both sides have --certs-dir, with certificates of the same CA"
+            "TLS has failed ({error}). Check that it is the gRPC port of a node, under a name that its certificate \
+             has, and that both sides have --certs-dir with the same CA"
         )),
         _ => error.into(),
     }

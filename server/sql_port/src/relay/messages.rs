@@ -131,6 +131,10 @@ pub struct Client {
     /// The common name of the client's verified certificate.
     #[prost(string, optional, tag = "7")]
     pub certificate: Option<String>,
+    /// Whether the host is to refuse at once if the role or the database is at its `CONNECTION LIMIT` there, so that the
+    /// proxy can ask another. Otherwise the client learns of that after its login.
+    #[prost(bool, tag = "8")]
+    pub needs_room: bool,
 }
 
 /// The contents of a CancelRequest.

@@ -339,6 +339,22 @@ async fn a_new_node_gets_a_share_of_the_sessions_but_none_that_must_stay() {
 }
 
 #[tokio::test]
+async fn a_login_fails_for_its_connection_limit_only_if_no_node_has_room() {
+    let (cluster, proxy) = start(&[]).await;
+    // The other nodes stay the emptiest.
+    let crowd = try_join_all((0..4).map(|_| cluster.nodes()[0].connect())).await.unwrap();
+    rows(&crowd[0], "ALTER ROLE ann CONNECTION LIMIT 1").await;
+
+    let address = proxy.sql.address();
+    let mut sessions = Vec::new();
+    for _ in cluster.nodes() {
+        sessions.push(Session::open_as("ann", &address, b"").await.unwrap());
+    }
+    let refusal = Session::open_as("ann", &address, b"").await.err().expect("the limit holds on each node");
+    assert_eq!(refusal.downcast::<tokio_postgres::Error>().unwrap().code(), Some(&SqlState::TOO_MANY_CONNECTIONS));
+}
+
+#[tokio::test]
 async fn balance_keeps_to_the_connection_limits() {
     let (mut cluster, proxy) = start(&["--session-balance-interval=200ms"]).await;
     let admin = cluster.nodes()[0].connect().await.unwrap();

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use catalog::{
+    Database,
     access::{Securable, denied},
     error::{SqlError, SqlResult, SqlState, sql_error},
-    role::{POSTGRES, acl},
+    role::{POSTGRES, Role, acl},
 };
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{config::Startup, login};
@@ -98,12 +99,22 @@ impl SqlNode {
     pub fn check_connection_limits(&self, session: &Session) -> SqlResult<()> {
         let current = self.gateway.leased_catalog()?.current();
         let own = session.backend();
-        // As in PostgreSQL, the limits leave superusers, replication connections and workers out.
-        let Some(role) = current.roles().by_oid(own.role).filter(|role| !role.superuser && !own.is_walsender()) else {
-            return Ok(());
-        };
-        let database = current.database_by_id(own.database.id).unwrap_or(&own.database);
+        // As in PostgreSQL, the limits leave replication connections and workers out.
+        let Some(role) = current.roles().by_oid(own.role).filter(|_| !own.is_walsender()) else { return Ok(()) };
+        self.check_room(role, current.database_by_id(own.database.id).unwrap_or(&own.database), 0)
+    }
 
+    /// Fails with 53300 if one more session of the role and the database with these names would exceed the limit of
+    /// either. Unknown names are left for the login to refuse.
+    pub fn check_room_for_login(&self, user: &str, database: &str) -> SqlResult<()> {
+        let current = self.gateway.known_catalog();
+        match (current.roles().named(user), current.database(database)) {
+            (Some(role), Ok(database)) => self.check_room(role, &database, 1),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_room(&self, role: &Role, database: &Database, further_sessions: usize) -> SqlResult<()> {
         let backends = self.gateway.backends();
         let role_sessions = backends.count(|other| other.role == role.oid && other.is_client_backend());
         let database_sessions = backends.count(|other| other.database.id == database.id && other.is_client_backend());
@@ -111,7 +122,7 @@ impl SqlNode {
             ("role", &role.name, role.connection_limit, role_sessions),
             ("database", &database.name, database.connection_limit.unwrap_or(-1), database_sessions),
         ] {
-            if usize::try_from(limit).is_ok_and(|limit| sessions > limit) {
+            if !role.superuser && usize::try_from(limit).is_ok_and(|limit| sessions + further_sessions > limit) {
                 return Err(sql_error!(TOO_MANY_CONNECTIONS, "too many connections for {kind} \"{name}\"").fatal());
             }
         }
