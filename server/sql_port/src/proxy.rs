@@ -325,7 +325,10 @@ impl Proxy {
             match outcome.unwrap_or_else(|_| Err(Refusal::because("the node does not answer in time"))) {
                 Ok(link) => return Ok(link),
                 // Only a client that has logged in may learn of a limit. So if no node has room, one does the login.
-                Err(Refusal::ConnectionLimit(_)) if needs_room => attempts.push_back((host, false)),
+                Err(Refusal::ConnectionLimit(_)) if needs_room => {
+                    let ready_hosts = attempts.iter().take_while(|(other, _)| other.obstacle().is_none()).count();
+                    attempts.insert(ready_hosts, (host, false));
+                }
                 Err(refusal) => reasons.extend([refusal.into_reason()]),
             }
         }

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use catalog::user_types::in_session;
+use catalog::{error::SqlResult, user_types::in_session};
 use futures::{FutureExt, channel::oneshot};
 use prost::Message;
 use session::{MAX_MIGRATION_BYTES, MigratableSession, SqlNode};
@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::{
     SessionRelay,
     departure::{MOVE_TIMEOUT, Origin, UNREAD_BYTES_MAX},
-    host::{Caller, EntryStream, unavailable},
+    host::{Caller, EntryStream, at_limit, unavailable},
     messages::{self, Redemption, Refusal, Ticket},
 };
 use crate::{SqlListener, wire::MessageStream};
@@ -71,6 +71,10 @@ impl SqlListener {
         let Ok(state) = MigratableSession::decode(bytes::Bytes::from(state)) else {
             return old_host.refuse(Refusal::because("the state of the session is malformed")).await;
         };
+        // Otherwise each such move would free a place for one more login, and the limits would bound nothing.
+        if is_optional && let Err(error) = check_room(sql_node, &state) {
+            return old_host.refuse(at_limit(error)).await;
+        }
         in_session(state.database(), self.run_copy(sql_node, old_host, state, is_optional).boxed()).await
     }
 
@@ -90,9 +94,10 @@ impl SqlListener {
             Err(error) => return old_host.refuse(unavailable(error)).await,
         };
         drop(state);
-        // Otherwise each such move would free a place for one more login, and the limits would bound nothing.
+        // Other sessions may have come since the first check.
         if is_optional && let Err(error) = sql_node.check_connection_limits(&session) {
-            return old_host.refuse(Refusal::ConnectionLimit(error.message.clone())).await;
+            drop((session, slot));
+            return old_host.refuse(at_limit(error)).await;
         }
 
         let (entry, unread_input) = timeout(TICKET_LIFETIME, self.await_entry(old_host).boxed()).await??;
@@ -125,4 +130,11 @@ impl SqlListener {
         messages::receive::<()>(&mut entry.socket).await?;
         Ok((entry, unread_input))
     }
+}
+
+/// Fails with 53300 if the session would exceed a connection limit on this node.
+fn check_room(sql_node: &SqlNode, state: &MigratableSession) -> SqlResult<()> {
+    let catalog = sql_node.gateway().known_catalog();
+    let database = catalog.database_by_id(state.database());
+    database.map_or(Ok(()), |database| sql_node.check_room_for_login(state.user(), &database.name))
 }

@@ -41,7 +41,8 @@ pub(crate) struct Share {
     /// The gRPC address of the host.
     pub address: String,
     fraction: f64,
-    has_failed: AtomicBool,
+    /// All shares of a host have the same flag until a look finds it set, because a move can outlast its plan.
+    has_failed: Arc<AtomicBool>,
 }
 
 impl Share {
@@ -80,8 +81,9 @@ impl BalancePlan {
 struct Candidate {
     /// The number of looks that must still pass before it gets a share.
     looks_left: u32,
-    /// The length of its last wait, which each failed share doubles.
+    /// The length of its last wait, which each failure doubles.
     pause_looks: u32,
+    has_failed: Arc<AtomicBool>,
 }
 
 /// What a node remembers of its looks at the others.
@@ -90,7 +92,6 @@ struct Balancer {
     /// Where the last plan's draws began. Plans that began alike would all draw the same sessions and hosts.
     first_draw: u32,
     candidates: BTreeMap<String, Candidate>,
-    last_shares: Vec<Arc<Share>>,
 }
 
 impl Balancer {
@@ -107,27 +108,28 @@ impl Balancer {
 
         hosts.retain(|_, sessions| f64::from(*sessions) < mean);
         let total_lack: f64 = hosts.values().map(|sessions| mean - f64::from(*sessions)).sum();
-        self.last_shares.extend(hosts.into_iter().map(|(address, sessions)| {
+        let shares = Vec::from_iter(hosts.into_iter().map(|(address, sessions)| {
             let fraction = (own - mean) / own * (mean - f64::from(sessions)) / total_lack;
-            Arc::new(Share { address, fraction, has_failed: AtomicBool::new(false) })
+            Arc::new(Share { has_failed: Arc::clone(&self.candidates[&address].has_failed), address, fraction })
         }));
         self.first_draw = self.first_draw.wrapping_add(1);
-        Some(BalancePlan { shares: self.last_shares.clone(), draws: AtomicU32::new(self.first_draw) })
+        Some(BalancePlan { shares, draws: AtomicU32::new(self.first_draw) })
     }
 
     /// Counts a look, and removes the ready `hosts` that must still wait.
     fn keep_steady(&mut self, hosts: &mut BTreeMap<String, u32>) {
         self.candidates.retain(|address, _| hosts.contains_key(address));
-        for share in self.last_shares.drain(..) {
-            let Some(candidate) = self.candidates.get_mut(&share.address) else { continue };
-            if share.has_failed() {
+        for candidate in self.candidates.values_mut() {
+            if candidate.has_failed.load(Ordering::Relaxed) {
+                candidate.has_failed = Arc::default();
                 candidate.pause_looks = PAUSE_LOOKS_MAX.min(2 * candidate.pause_looks);
                 candidate.looks_left = candidate.pause_looks;
             }
         }
 
         hosts.retain(|address, _| {
-            let newcomer = Candidate { looks_left: STEADY_LOOKS, pause_looks: STEADY_LOOKS };
+            let newcomer =
+                Candidate { looks_left: STEADY_LOOKS, pause_looks: STEADY_LOOKS, has_failed: Arc::default() };
             let candidate = self.candidates.entry(address.clone()).or_insert(newcomer);
             candidate.looks_left = candidate.looks_left.saturating_sub(1);
             candidate.looks_left == 0
@@ -226,6 +228,16 @@ mod tests {
             plan.is_some_and(|plan| plan.shares[0].fail())
         });
         assert_eq!(Vec::from_iter(attempts), [3, 9, 21, 45, 93]);
+    }
+
+    #[test]
+    fn a_move_that_fails_after_the_next_look_counts_too() {
+        let mut balancer = Balancer::default();
+        let mut look = || balancer.plan(100, BTreeMap::from([("slow".to_owned(), 0)]));
+        let [_, _, Some(earlier), Some(later)] = [look(), look(), look(), look()] else { panic!("no plans") };
+
+        earlier.shares[0].fail();
+        assert!(later.shares[0].has_failed() && look().is_none());
     }
 
     #[test]

@@ -88,7 +88,7 @@ impl<'a> Mobility<'a> {
     pub fn occasion(&mut self, session: &Session) -> Option<Occasion<'a>> {
         let relay = self.relay;
         if *self.phase.borrow() != Phase::Serving {
-            let turn = relay.busy_departures.try_acquire().ok().filter(|_| Instant::now() >= self.retry_at)?;
+            let turn = relay.stop_turns.busy.try_acquire().ok().filter(|_| Instant::now() >= self.retry_at)?;
             return Some(Occasion::Stop { _turn: Some(turn) });
         }
 
@@ -96,7 +96,7 @@ impl<'a> Mobility<'a> {
             self.draw_share();
         }
         if self.drawn_share.is_some()
-            && let Ok(turn) = relay.busy_departures.try_acquire()
+            && let Ok(turn) = relay.balance_turns.busy.try_acquire()
         {
             return self.drawn_share.take().map(|share| Occasion::Balance { share, _turn: turn });
         }
@@ -118,7 +118,7 @@ impl<'a> Mobility<'a> {
                 biased;
                 () = self.phase.wait_for(|phase| *phase != Phase::Serving).map(drop) => break,
                 Ok(()) = self.plans.changed() => self.draw_share(),
-                Ok(turn) = relay.idle_departures.acquire(), if self.drawn_share.is_some() => {
+                Ok(turn) = relay.balance_turns.idle.acquire(), if self.drawn_share.is_some() => {
                     if let Some(share) = self.drawn_share.take() {
                         return Occasion::Balance { share, _turn: turn };
                     }
@@ -127,7 +127,7 @@ impl<'a> Mobility<'a> {
         }
 
         SystemClock.sleep(self.retry_at.saturating_duration_since(Instant::now())).await;
-        Occasion::Stop { _turn: relay.idle_departures.acquire().await.ok() }
+        Occasion::Stop { _turn: relay.stop_turns.idle.acquire().await.ok() }
     }
 
     fn draw_share(&mut self) {

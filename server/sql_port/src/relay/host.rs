@@ -158,9 +158,8 @@ impl SqlListener {
         let (sql_node, place) = self.take_place(false)?;
         if let Some(hello) = hello
             && let (Ok(user), Ok(database)) = (startup::user(hello), startup::database(hello))
-            && let Err(error) = sql_node.check_room_for_login(user, database)
         {
-            return Err(Refusal::ConnectionLimit(error.message.clone()));
+            sql_node.check_room_for_login(user, database).map_err(at_limit)?;
         }
         if self.sockets.available_permits() < self.session_permits.available_permits() / 2 {
             return Err(Refusal::because("too many connections wait for their login"));
@@ -193,9 +192,7 @@ impl SqlListener {
         let slot = self.claim_session(sql_node.gateway(), &startup.user).map_err(unavailable)?;
         match startup::open_session(sql_node, startup).await {
             Ok(session) => Ok((session, slot, place)),
-            Err(error) if error.sqlstate == SqlState::TOO_MANY_CONNECTIONS => {
-                Err(Refusal::ConnectionLimit(error.message.clone()))
-            }
+            Err(error) if error.sqlstate == SqlState::TOO_MANY_CONNECTIONS => Err(at_limit(error)),
             Err(error) => Err(unavailable(error)),
         }
     }
@@ -269,6 +266,10 @@ impl SqlListener {
 
 pub(super) fn unavailable(error: SqlError) -> Refusal {
     Refusal::because(&error.message)
+}
+
+pub(super) fn at_limit(error: SqlError) -> Refusal {
+    Refusal::ConnectionLimit(error.message.clone())
 }
 
 /// Turns a proxy's report into what the login takes.

@@ -68,9 +68,11 @@ use tokio::sync::{Semaphore, watch};
 
 use self::{arrival::Redeemer, balance::BalancePlan, hosts::Hosts, messages::Ticket};
 
-/// The most idle sessions that leave a node at once, and the most busy ones. Where CPU time is short, more would
+/// The most idle sessions that leave a stopping node at once, and the most busy ones. Where CPU time is short, more would
 /// be no faster, and each would come closer to its timeout.
 const DEPARTURES_MAX: usize = 16;
+/// The same for balance, which is in no hurry, and must not slow the other sessions down.
+const BALANCE_DEPARTURES_MAX: usize = 2;
 
 /// What a node knows of the other nodes of its cluster.
 pub trait Peers: Send + Sync {
@@ -94,6 +96,19 @@ struct Network {
     hosts: Arc<Hosts>,
 }
 
+/// The turns of sessions to leave the node.
+struct Turns {
+    idle: Semaphore,
+    /// For sessions whose transaction has just ended. They never wait long enough to get one of the others.
+    busy: Semaphore,
+}
+
+impl Turns {
+    fn new(count: usize) -> Turns {
+        Turns { idle: Semaphore::new(count), busy: Semaphore::new(count) }
+    }
+}
+
 /// A node's state as an entry and as a host.
 pub struct SessionRelay {
     /// No session is relayed or moved until this is set.
@@ -106,10 +121,8 @@ pub struct SessionRelay {
     pub moves_total: AtomicU64,
     /// The number of moves after which the session went on here.
     pub failed_moves_total: AtomicU64,
-    /// The turns of idle sessions to leave.
-    idle_departures: Semaphore,
-    /// The turns of sessions whose transaction has just ended. They never wait long enough to get one of the others.
-    busy_departures: Semaphore,
+    stop_turns: Turns,
+    balance_turns: Turns,
     /// The latest plan for this node's surplus of sessions. Each session that can move has a receiver.
     plans: watch::Sender<Option<BalancePlan>>,
     /// The copies of sessions that wait for their entries.
@@ -126,8 +139,8 @@ impl Default for SessionRelay {
             fallbacks_total: AtomicU64::new(0),
             moves_total: AtomicU64::new(0),
             failed_moves_total: AtomicU64::new(0),
-            idle_departures: Semaphore::new(departures),
-            busy_departures: Semaphore::new(departures),
+            stop_turns: Turns::new(departures),
+            balance_turns: Turns::new(BALANCE_DEPARTURES_MAX.min(departures)),
             plans: watch::Sender::new(None),
             tickets: Mutex::default(),
         }

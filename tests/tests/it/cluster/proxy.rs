@@ -339,7 +339,7 @@ async fn a_new_node_gets_a_share_of_the_sessions_but_none_that_must_stay() {
 }
 
 #[tokio::test]
-async fn a_login_fails_for_its_connection_limit_only_if_no_node_has_room() {
+async fn a_login_gets_past_the_nodes_at_its_connection_limit() {
     let (cluster, proxy) = start(&[]).await;
     // The other nodes stay the emptiest.
     let crowd = try_join_all((0..4).map(|_| cluster.nodes()[0].connect())).await.unwrap();
