@@ -122,6 +122,13 @@ REASSIGN OWNED BY ro_ann TO ro_data;
 RESET SESSION AUTHORIZATION;
 GRANT ro_data TO pg_database_owner;
 
+-- RESET SESSION AUTHORIZATION returns to the role that the session had at its login.
+\c -reuse-previous=on 'options=-crole=ro_data'
+SET SESSION AUTHORIZATION ro_bob;
+RESET SESSION AUTHORIZATION;
+SELECT current_user, current_setting('is_superuser') AS is_superuser;
+SET ROLE NONE;
+
 \set VERBOSITY terse
 DROP OWNED BY ro_data, ro_ann, ro_maker CASCADE;
 DROP ROLE ro_data, ro_ann, ro_bob, ro_cy, ro_maker, ro_first;

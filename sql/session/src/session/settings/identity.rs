@@ -64,12 +64,9 @@ impl SessionView<'_> {
 
         let catalog = self.snapshot();
         let login = self.backend.role;
-        let session_user = self.settings.identity().session_user;
+        let session_user = if setting == ROLE_SETTING { self.settings.identity().session_user } else { login };
         let Some(name) = name.filter(|name| setting != ROLE_SETTING || *name != "none") else {
-            if setting != ROLE_SETTING {
-                return Ok(SessionIdentity { session_user: login, role: None });
-            }
-            // RESET ROLE returns to the role of the login, if that is still allowed. SET ROLE NONE does not.
+            // Each RESET returns to the role of the login, if that is still allowed. SET ROLE NONE does not.
             let login_role = self.settings.login_identity().role;
             let role = login_role.filter(|role| name.is_none() && catalog.can_set_role(session_user, *role));
             return Ok(SessionIdentity { session_user, role });
