@@ -374,6 +374,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn dispatch(&mut self, message: PgWireFrontendMessage) -> Result<(), MessageError> {
         match message {
             PgWireFrontendMessage::Query(query) => {
+                // As in PostgreSQL, the unnamed statement lasts until the next Query, or the next attempt to parse one.
+                self.session.close_statement("");
                 if self.session.backend().is_walsender() && Box::pin(self.replication_command(&query.query)).await? {
                     return Ok(());
                 }
@@ -383,7 +385,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 return self.record_statement(None, started_at, span, outcome);
             }
             PgWireFrontendMessage::Parse(parse) => {
-                self.session.parse(name_or_unnamed(&parse.name), &parse.query, &parse.type_oids).await?;
+                let name = name_or_unnamed(&parse.name);
+                if name.is_empty() {
+                    self.session.close_statement(name);
+                }
+                self.session.parse(name, &parse.query, &parse.type_oids).await?;
                 self.stream.say().message(ParseComplete::new());
             }
             PgWireFrontendMessage::Bind(bind) => {

@@ -1,6 +1,6 @@
 //! Tests of the extended query protocol.
 
-use crate::client::{Port, bind, close, describe, execute, flush, kinds, parse, sync};
+use crate::client::{Port, bind, close, describe, execute, flush, kinds, parse, query, sync};
 
 #[tokio::test]
 async fn a_whole_round() {
@@ -165,6 +165,21 @@ async fn flush_brings_answers_without_ending_the_round() {
     assert_eq!(kinds(&session.until_ready().await), "33Z");
     session.send(&[describe('S', "s"), sync()].concat()).await;
     assert_eq!(session.until_ready().await[0].sqlstate(), "26000");
+}
+
+#[tokio::test]
+async fn the_unnamed_statement_ends_with_a_query_or_a_failed_parse() {
+    let port = Port::open().await;
+    let mut session = port.session().await;
+    for between in [query("SELECT 2"), [parse("", "SELEC 2"), sync()].concat()] {
+        session.send(&[parse("", "SELECT 1"), sync()].concat()).await;
+        assert_eq!(kinds(&session.until_ready().await), "1Z");
+        session.send(&between).await;
+        session.until_ready().await;
+
+        session.send(&[bind("", "", &[], false), execute("", 0), sync()].concat()).await;
+        assert_eq!(session.until_ready().await[0].sqlstate(), "26000");
+    }
 }
 
 #[tokio::test]
