@@ -37,7 +37,7 @@ const PAUSE_LOOKS_MAX: u32 = 360;
 
 /// The part of a node's sessions that is to move to one host.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct HostShare {
     /// The gRPC address of the host.
     pub address: String,
     fraction: f64,
@@ -45,7 +45,7 @@ pub(crate) struct Share {
     has_failed: Arc<AtomicBool>,
 }
 
-impl Share {
+impl HostShare {
     /// Returns whether a move has failed, so that no further session is to try.
     pub fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
@@ -60,13 +60,13 @@ impl Share {
 /// The shares of a node's sessions that are to move to other hosts. They add up to less than all.
 #[derive(Debug)]
 pub(super) struct BalancePlan {
-    shares: Vec<Arc<Share>>,
+    shares: Vec<Arc<HostShare>>,
     draws: AtomicU32,
 }
 
 impl BalancePlan {
     /// Returns the share to which one more session belongs, if any.
-    pub fn draw(&self) -> Option<&Arc<Share>> {
+    pub fn draw(&self) -> Option<&Arc<HostShare>> {
         // These multiples fill the unit interval evenly, so that even a few sessions keep the shares.
         let position = (f64::from(self.draws.fetch_add(1, Ordering::Relaxed)) * GOLDEN_RATIO).fract();
         let mut end = 0.0;
@@ -78,7 +78,7 @@ impl BalancePlan {
 }
 
 /// What a node remembers of a host that has been ready at each look since some time.
-struct Candidate {
+struct CandidateHost {
     /// The number of looks that must still pass before it gets a share.
     looks_left: u32,
     /// The length of its last wait, which each failure doubles.
@@ -88,13 +88,13 @@ struct Candidate {
 
 /// What a node remembers of its looks at the others.
 #[derive(Default)]
-struct Balancer {
+struct SessionBalancer {
     /// Where the last plan's draws began. Plans that began alike would all draw the same sessions and hosts.
     first_draw: u32,
-    candidates: BTreeMap<String, Candidate>,
+    candidates: BTreeMap<String, CandidateHost>,
 }
 
-impl Balancer {
+impl SessionBalancer {
     /// Takes the numbers of sessions of this node and of all ready hosts. Returns `None` if they are even enough.
     fn plan(&mut self, own_sessions: u32, mut hosts: BTreeMap<String, u32>) -> Option<BalancePlan> {
         self.keep_steady(&mut hosts);
@@ -110,7 +110,7 @@ impl Balancer {
         let total_lack: f64 = hosts.values().map(|sessions| mean - f64::from(*sessions)).sum();
         let shares = Vec::from_iter(hosts.into_iter().map(|(address, sessions)| {
             let fraction = (own - mean) / own * (mean - f64::from(sessions)) / total_lack;
-            Arc::new(Share { has_failed: Arc::clone(&self.candidates[&address].has_failed), address, fraction })
+            Arc::new(HostShare { has_failed: Arc::clone(&self.candidates[&address].has_failed), address, fraction })
         }));
         self.first_draw = self.first_draw.wrapping_add(1);
         Some(BalancePlan { shares, draws: AtomicU32::new(self.first_draw) })
@@ -129,7 +129,7 @@ impl Balancer {
 
         hosts.retain(|address, _| {
             let newcomer =
-                Candidate { looks_left: STEADY_LOOKS, pause_looks: STEADY_LOOKS, has_failed: Arc::default() };
+                CandidateHost { looks_left: STEADY_LOOKS, pause_looks: STEADY_LOOKS, has_failed: Arc::default() };
             let candidate = self.candidates.entry(address.clone()).or_insert(newcomer);
             candidate.looks_left = candidate.looks_left.saturating_sub(1);
             candidate.looks_left == 0
@@ -141,7 +141,7 @@ impl SqlListener {
     /// Compares this node's number of sessions with the others' once in each `interval`, and lets a surplus move. Never
     /// completes.
     pub async fn balance_sessions(self: Arc<Self>, interval: Duration) {
-        let mut balancer = Balancer { first_draw: Uuid::new_v4().as_fields().0, ..Balancer::default() };
+        let mut balancer = SessionBalancer { first_draw: Uuid::new_v4().as_fields().0, ..SessionBalancer::default() };
         loop {
             SystemClock.sleep(interval).await;
             let may_shed = self.relay.plans.receiver_count() > 0 && self.open_sessions() as u32 > TOLERATED_SESSIONS;
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     /// Lets all nodes look at once, and moves the sessions that draw a host. Returns the number of moves.
-    fn look(balancers: &mut [Balancer], sessions: &mut [u32]) -> u32 {
+    fn look(balancers: &mut [SessionBalancer], sessions: &mut [u32]) -> u32 {
         let before = sessions.to_vec();
         let mut moves = 0;
         for (node, balancer) in balancers.iter_mut().enumerate() {
@@ -192,7 +192,7 @@ mod tests {
 
     /// Returns the number of moves at each of ten looks.
     fn settle(sessions: &mut [u32]) -> [u32; 10] {
-        let mut balancers = Vec::from_iter(sessions.iter().map(|_| Balancer::default()));
+        let mut balancers = Vec::from_iter(sessions.iter().map(|_| SessionBalancer::default()));
         std::array::from_fn(|_| look(&mut balancers, sessions))
     }
 
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_host_that_keeps_failing_gets_nothing() {
-        let mut balancer = Balancer::default();
+        let mut balancer = SessionBalancer::default();
         for look in 0..20_u32 {
             let ready_hosts = (!look.is_multiple_of(STEADY_LOOKS)).then(|| ("flapping".to_owned(), 0));
             assert!(balancer.plan(100, BTreeMap::from_iter(ready_hosts)).is_none());
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_host_to_which_moves_fail_is_tried_ever_more_rarely() {
-        let mut balancer = Balancer::default();
+        let mut balancer = SessionBalancer::default();
         let attempts = (1..=100).filter(|_| {
             let plan = balancer.plan(100, BTreeMap::from([("unreachable".to_owned(), 0)]));
             plan.is_some_and(|plan| plan.shares[0].fail())
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_move_that_fails_after_the_next_look_counts_too() {
-        let mut balancer = Balancer::default();
+        let mut balancer = SessionBalancer::default();
         let mut look = || balancer.plan(100, BTreeMap::from([("slow".to_owned(), 0)]));
         let [_, _, Some(earlier), Some(later)] = [look(), look(), look(), look()] else { panic!("no plans") };
 

@@ -21,7 +21,7 @@ use tokio::{
 
 use super::{
     Network, SessionRelay,
-    balance::{BalancePlan, Share},
+    balance::{BalancePlan, HostShare},
     handover::HANDOVER_TIMEOUT,
     messages::{self, Request, Signal, Ticket},
 };
@@ -54,7 +54,7 @@ pub(crate) enum Occasion<'a> {
     /// Another node may lead the session's data.
     LeaderCheck,
     /// The host of `share` has far fewer sessions, and it is the session's turn to go there.
-    Balance { share: Arc<Share>, _turn: SemaphorePermit<'a> },
+    Balance { share: Arc<HostShare>, _turn: SemaphorePermit<'a> },
 }
 
 /// The ability of a session with an entry to move.
@@ -63,7 +63,7 @@ pub(crate) struct Mobility<'a> {
     phase: watch::Receiver<Phase>,
     plans: watch::Receiver<Option<BalancePlan>>,
     /// What the session has drawn from the latest plan, until it tries to move.
-    drawn_share: Option<Arc<Share>>,
+    drawn_share: Option<Arc<HostShare>>,
     transactions_until_leader_check: u32,
     /// A stop does not move the session before this time.
     retry_at: Instant,

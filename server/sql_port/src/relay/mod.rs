@@ -97,15 +97,15 @@ struct Network {
 }
 
 /// The turns of sessions to leave the node.
-struct Turns {
+struct DepartureTurns {
     idle: Semaphore,
     /// For sessions whose transaction has just ended. They never wait long enough to get one of the others.
     busy: Semaphore,
 }
 
-impl Turns {
-    fn new(count: usize) -> Turns {
-        Turns { idle: Semaphore::new(count), busy: Semaphore::new(count) }
+impl DepartureTurns {
+    fn new(count: usize) -> DepartureTurns {
+        DepartureTurns { idle: Semaphore::new(count), busy: Semaphore::new(count) }
     }
 }
 
@@ -121,8 +121,8 @@ pub struct SessionRelay {
     pub moves_total: AtomicU64,
     /// The number of moves after which the session went on here.
     pub failed_moves_total: AtomicU64,
-    stop_turns: Turns,
-    balance_turns: Turns,
+    stop_turns: DepartureTurns,
+    balance_turns: DepartureTurns,
     /// The latest plan for this node's surplus of sessions. Each session that can move has a receiver.
     plans: watch::Sender<Option<BalancePlan>>,
     /// The copies of sessions that wait for their entries.
@@ -139,8 +139,8 @@ impl Default for SessionRelay {
             fallbacks_total: AtomicU64::new(0),
             moves_total: AtomicU64::new(0),
             failed_moves_total: AtomicU64::new(0),
-            stop_turns: Turns::new(departures),
-            balance_turns: Turns::new(BALANCE_DEPARTURES_MAX.min(departures)),
+            stop_turns: DepartureTurns::new(departures),
+            balance_turns: DepartureTurns::new(BALANCE_DEPARTURES_MAX.min(departures)),
             plans: watch::Sender::new(None),
             tickets: Mutex::default(),
         }

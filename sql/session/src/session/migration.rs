@@ -11,10 +11,11 @@
 //! Until one copy goes on, neither may run a statement or send a notification. [`gateway::migration`] says why either
 //! node may die meanwhile.
 //!
-//! A move is no login. Login rules, connection limits and the defaults of the role do not apply again, and nothing is
-//! logged. Privileges are checked at each statement, as in any session. The new copy has the read-only settings of its
-//! node, such as `port`. Prepared statements are analysed again, as after DISCARD PLANS. A session never moves with less
-//! than it had: what the value cannot hold is a [`MigrationObstacle`].
+//! A move is no login. Login rules and the defaults of the role do not apply again, and nothing is logged. Connection
+//! limits refuse only a move that could be left undone, such as one for balance. Privileges are checked at each
+//! statement, as in any session. The new copy has the read-only settings of its node, such as `port`. Prepared
+//! statements are analysed again, as after DISCARD PLANS. A session never moves with less than it had: what the value
+//! cannot hold is a [`MigrationObstacle`].
 
 use std::{
     collections::BTreeMap,
