@@ -23,8 +23,7 @@ const MAX_QUERY_BYTES: usize = 1024;
 #[derive(Default)]
 pub(super) struct Activity {
     pub(super) state: SessionState,
-    query: Vec<u8>,
-    /// The statement's untruncated text, which only the session itself sees.
+    /// The statement's text with its secrets, which only the session itself sees. Others get [`Activity::shown_query`].
     full_query: String,
     pub(super) query_started_us: u64,
     state_changed_us: u64,
@@ -48,8 +47,8 @@ pub(super) struct Activity {
 /// What `pg_stat_activity` shows of an idle session that moves.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct MigratableActivity {
-    #[prost(bytes = "vec", tag = "1")]
-    query: Vec<u8>,
+    #[prost(string, tag = "1")]
+    query: String,
     #[prost(uint64, tag = "2")]
     query_started_us: u64,
     #[prost(uint64, tag = "3")]
@@ -99,10 +98,6 @@ impl Backend {
         activity.full_query.shrink_to(MAX_QUERY_BYTES);
         activity.full_query.push_str(query);
 
-        activity.query.clear();
-        let redacted = crate::secrets::without_secrets(&query[..query.floor_char_boundary(MAX_QUERY_BYTES)]);
-        activity.query.extend_from_slice(redacted.as_bytes());
-
         activity.query_started_us = now_us;
         activity.set_state(SessionState::Active, now_us);
     }
@@ -136,7 +131,7 @@ impl Backend {
 
     /// Returns the running statement's text as other sessions see it.
     pub fn label(&self) -> Bytes {
-        Bytes::copy_from_slice(&self.activity.lock().query)
+        Bytes::copy_from_slice(self.activity.lock().shown_query().as_bytes())
     }
 
     /// `current_query()`: the text of the client's last message.
@@ -149,7 +144,7 @@ impl Backend {
         let mut activity = self.activity.lock();
         activity.set_state(state, now_us);
         if activity.full_query.len() > MAX_QUERY_BYTES {
-            activity.full_query = String::new();
+            activity.full_query = activity.shown_query().to_owned();
         }
     }
 
@@ -216,7 +211,7 @@ impl Backend {
     pub(crate) fn migratable_activity(&self) -> MigratableActivity {
         let activity = self.activity.lock();
         MigratableActivity {
-            query: activity.query.clone(),
+            query: activity.shown_query().to_owned(),
             query_started_us: activity.query_started_us,
             state_changed_us: activity.state_changed_us,
             application_name: activity.application_name.clone(),
@@ -225,7 +220,7 @@ impl Backend {
 
     pub(crate) fn restore_activity(&self, saved: &MigratableActivity) {
         let mut activity = self.activity.lock();
-        activity.query.clone_from(&saved.query);
+        activity.full_query.clone_from(&saved.query);
         activity.query_started_us = saved.query_started_us;
         activity.state_changed_us = saved.state_changed_us;
         activity.application_name.clone_from(&saved.application_name);
@@ -254,7 +249,7 @@ impl Backend {
             exported_snapshot: activity.exported_snapshot.as_ref().map_or(0, |snapshot| snapshot.start_ts().0),
             started_us: self.started_us,
             state: activity.state as i32,
-            query: Bytes::copy_from_slice(&activity.query),
+            query: Bytes::copy_from_slice(activity.shown_query().as_bytes()),
             query_started_us: activity.query_started_us,
             state_changed_us: activity.state_changed_us,
             transaction_started_us: open.map_or(0, |open| open.started_us),
@@ -266,6 +261,12 @@ impl Backend {
 }
 
 impl Activity {
+    /// Returns the statement's text as other sessions see it. It is searched for secrets only now, because few
+    /// statements are ever looked at.
+    fn shown_query(&self) -> &str {
+        crate::secrets::without_secrets(&self.full_query[..self.full_query.floor_char_boundary(MAX_QUERY_BYTES)])
+    }
+
     /// Returns the activity of a session that begins at `now_us`.
     pub(super) fn new(now_us: u64) -> Self {
         let pending_times = PendingSessionTimes { since_us: now_us, ..PendingSessionTimes::default() };
