@@ -207,15 +207,44 @@ mod tests {
     use super::*;
     use crate::caches::blocks::BlockCache;
 
-    #[test]
-    fn a_block_of_changing_rows_is_warmed_only_while_queries_read_it() {
-        let at = |seconds| raftstore::Instant(Duration::from_secs(seconds));
+    fn at(seconds: u64) -> raftstore::Instant {
+        raftstore::Instant(Duration::from_secs(seconds))
+    }
+
+    fn block_of_all_keys() -> Arc<Block> {
         let range = KeyRange::default();
         let keys = PrefixCompressedKeys::new(0);
         let ts = Timestamp::ZERO;
         let spec = Bytes::new();
-        let block =
-            Arc::new(Block { range, ts, spec, bytes: 1, keys, columns: Arc::new(()), column_bounds: Vec::new() });
+        Arc::new(Block { range, ts, spec, bytes: 1, keys, columns: Arc::new(()), column_bounds: Vec::new() })
+    }
+
+    #[test]
+    fn transactions_drop_a_block_early_unless_a_query_has_read_it() {
+        let write = |row: u64| {
+            let key = crate::storage::codec::versioned(&row.to_be_bytes(), Timestamp(1));
+            raftstore::engine::WriteOp::Put(proto::Cf::Data, key, Bytes::new())
+        };
+
+        for is_read in [false, true] {
+            let block = block_of_all_keys();
+            let mut cache = BlockCache::new(BlockLimits::default());
+            let watch = cache.watch(&block.range);
+            cache.offer(watch, &block, &[], at(0));
+            if is_read {
+                cache.note_scan(b"a", at(1));
+            }
+
+            cache.written(&Vec::from_iter((0..100).map(write)));
+            assert!(cache.bytes() > 0);
+            cache.written(&Vec::from_iter((100..300).map(write)));
+            assert_eq!(cache.bytes() > 0, is_read);
+        }
+    }
+
+    #[test]
+    fn a_block_of_changing_rows_is_warmed_only_while_queries_read_it() {
+        let block = block_of_all_keys();
         let mut cache = BlockCache::new(BlockLimits { rows: 8, ..BlockLimits::default() });
 
         for (changed_keys, count) in [(vec![], 1), (vec![Bytes::from("a")], 0)] {

@@ -24,6 +24,9 @@ const EVICTION_GRACE_PERIOD: Duration = Duration::from_secs(30);
 const IN_USE_PERIOD_AFTER_SCAN: Duration = Duration::from_secs(300);
 /// Memory overhead of marking one key of a cached block as outdated, in bytes, in addition to the key itself.
 const KEY_OVERHEAD_BYTES: usize = 64;
+/// A block that was built ahead, and that no query has read, is dropped when so many of its keys have been written.
+/// Its table then serves transactions, which should not pay for a report that may never come.
+const MAX_OUTDATED_KEYS_BEFORE_SCAN: usize = 256;
 
 /// A block with the changes since it was built.
 pub struct BlockView {
@@ -244,7 +247,17 @@ impl BlockCache {
     }
 
     fn on_key_written(&mut self, key: &[u8]) {
-        self.mark_outdated(key);
+        match self.entry_containing(key) {
+            Some(entry)
+                if entry.last_scanned_at.is_none() && entry.outdated_keys.len() >= MAX_OUTDATED_KEYS_BEFORE_SCAN =>
+            {
+                let start = entry.block.range.start.clone();
+                self.remove(&start);
+            }
+            Some(_) => self.mark_outdated(key),
+            None => {}
+        }
+
         // Tell the scans that are building blocks. A watch with too many keys is dropped, so its block is not cached.
         self.write_watches.retain(|_, (range, keys)| {
             if range.contains(key) {
