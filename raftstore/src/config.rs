@@ -10,6 +10,9 @@ pub const DEFAULT_DISK_RESERVE: u64 = 512 << 20;
 /// that, deleted ranges are compacted at once, so that such work sees what a DROP has freed.
 pub const TIGHT_DISK_MARGIN: u64 = 4 << 30;
 
+/// The most workers of an apply pool. More would only wait for each other at RocksDB's write-ahead log.
+const MAX_APPLY_WORKERS: usize = 8;
+
 /// The settings of a store's Raft state machine.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
@@ -37,6 +40,10 @@ pub struct StoreConfig {
     /// How long applied writes may stay unsynced in the state engine. A restart replays them from the log, which is not
     /// truncated past the last sync.
     pub sync_every: Duration,
+    /// The number of workers in the apply pool. A store with a pool also writes its log on a thread of its own.
+    pub apply_workers: usize,
+    /// The bytes of entries below which the store loop applies them itself, because a thread switch would cost more.
+    pub min_pooled_bytes: usize,
     /// The seed of this store's election jitter. Equal seeds give equal runs.
     pub seed: u64,
     /// The free disk space, in bytes, below which the store transfers its leaders away. The remaining space lets it
@@ -63,11 +70,19 @@ impl StoreConfig {
             spare_pause: Duration::from_millis(20),
             log: LogBounds::default(),
             sync_every: Duration::from_secs(10),
+            apply_workers: 0,
+            min_pooled_bytes: 512,
             seed,
             disk_reserve: DEFAULT_DISK_RESERVE,
             limits: Limits::default(),
             planted: Planted::Nothing,
         }
+    }
+
+    /// Sizes the apply pool for a node with so many cores. Applying takes about a quarter of a node's CPU, and with
+    /// fewer than four cores a pool costs more than it saves.
+    pub fn for_cores(self, cores: f64) -> Self {
+        StoreConfig { apply_workers: (cores as usize / 4).min(MAX_APPLY_WORKERS), ..self }
     }
 
     /// Returns the duration of the leader lease, counted from when a heartbeat was sent. It is one tick less than the
@@ -163,6 +178,8 @@ pub enum Planted {
     TornApply,
     /// Injected bug: the store loop applies a region's light entries while the apply thread has earlier ones.
     ApplyOutOfOrder,
+    /// Injected bug: a region's entries are applied while a worker of the apply pool has earlier ones.
+    OvertakeApplyPool,
     /// Injected bug: requests are served and proposals applied although their region epoch is outdated.
     StaleEpoch,
     /// Injected bug: the replica of a newly split region sends messages before the split is durable. After a crash the

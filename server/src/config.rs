@@ -30,7 +30,7 @@ use proto::{
     wire::Build,
 };
 
-use crate::{container, memory::Budget};
+use crate::{container, memory::Budget, storage::ScrubPace};
 
 /// The default of `--max-connections`. It is higher than PostgreSQL's 100, because a session here is only a task with
 /// some buffers, not a process.
@@ -48,6 +48,8 @@ const JOIN_ADVICE: &str = "name the founders' gRPC addresses, or this node's own
 
 /// The default rate of the scrubber, in bytes a second. At this pace a terabyte takes a day and a half.
 const SCRUB_RATE: u64 = 8 << 20;
+/// The default of `--scrub-every`. At the default rate, a store of 1 GiB is read for two minutes of it.
+const SCRUB_PERIOD: Duration = Duration::from_hours(1);
 
 /// The default of `--session-balance-interval`.
 const SESSION_BALANCE_INTERVAL: Duration = Duration::from_secs(10);
@@ -126,6 +128,9 @@ pub struct StartOptions {
     /// How much of the store's files is compared with their checksums in a second; 0 disables that [default: 8MiB]
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| parse_size(text, Some("MiB"), 0..=1 << 40))]
     pub scrub_rate: Option<u64>,
+    /// How often such a pass over all files begins, unless it takes longer [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_duration(text, Some("s"), Duration::ZERO..=DAY * 365))]
+    pub scrub_every: Option<Duration>,
     /// The flags for the settings of the whole cluster.
     #[command(flatten)]
     pub cluster: ClusterOptions,
@@ -200,7 +205,7 @@ pub struct PlacementOptions {
     /// This node's location, for spreading replicas. The keys are region, zone, rack and host; each is optional.
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
     pub labels: Option<Vec<(String, String)>>,
-    /// The CPU cores that this node counts as its own when it reports its load, such as 0.5; not a limit [default: all that it may use]
+    /// The CPU cores that this node counts as its own, for the load that it reports and the threads of its store, such as 0.5; not a limit [default: all that it may use]
     #[arg(long, value_name = "FRACTION", value_parser = parse_cpus)]
     pub cpus: Option<f64>,
 }
@@ -379,8 +384,8 @@ pub struct NodeSettings {
     pub security: Security,
     /// The memory limit of the process.
     pub memory: Budget,
-    /// The rate at which the scrubber reads the store's files, in bytes a second. Zero disables the scrubber.
-    pub scrub_rate: u64,
+    /// How fast and how often the scrubber reads the store's files.
+    pub scrub_pace: ScrubPace,
     /// The pause between two comparisons of the nodes' numbers of sessions. Zero disables them.
     pub session_balance_interval: Duration,
     /// The times of the phases in which the node stops.
@@ -551,7 +556,10 @@ impl StartOptions {
             security: Security::from_options(self.insecure.unwrap_or(false), self.certs_dir, self.security)?,
             memory: self.memory.unwrap_or_default(),
             cluster_flags: self.cluster.into(),
-            scrub_rate: self.scrub_rate.unwrap_or(SCRUB_RATE),
+            scrub_pace: ScrubPace {
+                bytes_per_second: self.scrub_rate.unwrap_or(SCRUB_RATE),
+                period: self.scrub_every.unwrap_or(SCRUB_PERIOD),
+            },
             session_balance_interval: self.session_balance_interval.unwrap_or(SESSION_BALANCE_INTERVAL),
             stop: StopTimes::from_options(self.stop, is_container),
             #[cfg(feature = "test-flags")]
@@ -653,7 +661,7 @@ mod tests {
             "--down-after=5400 --gc-retention=90 --verify-every=0.5 --split-size=1536 --scrub-rate=0.5",
         ] {
             let settings = settle(flags).unwrap();
-            assert_eq!(settings.scrub_rate, 512 << 10);
+            assert_eq!(settings.scrub_pace.bytes_per_second, 512 << 10);
 
             let values = Setting::WITH_FLAGS.map(|setting| settings.cluster_flags.value(setting));
             assert_eq!(values, [90_000, 5_400_000, 1536 << 20, 500]);

@@ -308,8 +308,9 @@ impl Server {
         self.tasks.spawn_restartable("statement probe", move || probed.clone().probe());
         let logged = self.sql_listener.clone();
         self.tasks.spawn_restartable("log of lock waits", move || logged.clone().log_lock_waits());
-        let (balanced, interval) = (self.sql_listener.clone(), self.settings.session_balance_interval);
+        let interval = self.settings.session_balance_interval;
         if !interval.is_zero() {
+            let balanced = self.sql_listener.clone();
             self.tasks.spawn_restartable("balance of sessions", move || balanced.clone().balance_sessions(interval));
         }
         let certificates = self.certificates();
@@ -642,7 +643,7 @@ fn node_config(settings: &NodeSettings, location: proto::wire::DirectoryLocation
         fresh_uuid: Uuid::new_v4().into_bytes(),
         // The id is never 0, because every UUID has its version bits set.
         fresh_cluster_id: Uuid::new_v4().as_u64_pair().0,
-        store: StoreConfig::new(StoreId(0), seed),
+        store: StoreConfig::new(StoreId(0), seed).for_cores(settings.placement.cpus),
         client: kv::ClientConfig { seed, ..Default::default() },
         caches: settings.memory.caches(),
         flags: settings.cluster_flags,

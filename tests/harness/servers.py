@@ -237,6 +237,8 @@ class FlareDB:
         command += [*self.security(), *self.advertised(n), *self.node_flags(n), *self.flags]
         if user_regions := os.environ.get("FLAREDB_USER_REGIONS"):
             command += ["--user-regions", user_regions]
+        if cpus := os.environ.get("FLAREDB_CPUS"):
+            command += ["--cpus", cpus]
 
         with open(self.folder / f"node{n + 1}.log", "a") as log:
             return subprocess.Popen(command, stdout=log, stderr=log, env={**os.environ, **self.environment(n)})

@@ -46,17 +46,26 @@ pub(crate) fn is_expensive_to_apply(ops: &[wire::Op], bytes: usize) -> bool {
 
 /// Returns whether applying all of `tasks` takes only one small engine write of single keys, and changes no region.
 pub(crate) fn is_one_small_write(tasks: &[ApplyTask]) -> bool {
-    let is_plain = |number, field: &[u8]| {
+    tasks.iter().map(task_bytes).sum::<usize>() <= MAX_LIGHT_PROPOSAL_BYTES && tasks.iter().all(has_only_plain_writes)
+}
+
+/// Returns whether `task` only writes single keys of its own region.
+pub(super) fn has_only_plain_writes(task: &ApplyTask) -> bool {
+    let is_plain_field = |number, field: &[u8]| {
         number == COMMAND_PROPOSALS_FIELD && has_only_op_kinds(field, &[OP_PUT_FIELD, OP_DELETE_FIELD, OP_MOVE_FIELD])
     };
-    let mut bytes = 0;
-    let mut fits = |entry: &Entry| {
-        bytes += entry.data.len();
-        bytes <= MAX_LIGHT_PROPOSAL_BYTES
-            && entry.get_entry_type() == EntryType::EntryNormal
-            && all_protobuf_fields_satisfy(&entry.data, is_plain)
+    let is_plain = |entry: &Entry| {
+        entry.get_entry_type() == EntryType::EntryNormal && all_protobuf_fields_satisfy(&entry.data, is_plain_field)
     };
-    tasks.iter().all(|task| matches!(&task.work, ApplyWork::Entries(entries) if entries.iter().all(&mut fits)))
+    matches!(&task.work, ApplyWork::Entries(entries) if entries.iter().all(is_plain))
+}
+
+/// Returns the memory of a task's entries.
+pub(super) fn task_bytes(task: &ApplyTask) -> usize {
+    match &task.work {
+        ApplyWork::Entries(entries) => entries.iter().map(|entry| entry.data.len() + size_of::<Entry>()).sum(),
+        ApplyWork::Destroy(_) => 0,
+    }
 }
 
 /// Returns whether the encoded `proposal` has only operations whose protobuf field number is in `kinds`.

@@ -8,10 +8,11 @@
 //! metadata. `StoreCore` learns of it later through [`ApplyResult`], and until then still sends tasks with the old
 //! metadata.
 //!
-//! - `router` and `cost`: which entries are applied beside the store loop.
+//! - `router`, `pool` and `cost`: which entries are applied beside the store loop.
 //! - `region_change`: entries that split the region or change its peers.
 //! - `ingest`: entries with sorted files.
 //! - `runs`: records that stand for many locks.
+//! - `transient_locks`: locks that end in the batch that writes them.
 //! - `mark`: entries at which all replicas are compared.
 //! - `merge`: entries by which two regions become one.
 //! - `destroy`: the removal of a replica that is no longer a member.
@@ -21,9 +22,11 @@ mod destroy;
 mod ingest;
 mod mark;
 mod merge;
+mod pool;
 mod region_change;
 mod router;
 mod runs;
+mod transient_locks;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -51,6 +54,7 @@ use crate::{
 pub use cost::is_heavy;
 pub(crate) use cost::{is_expensive_to_apply, is_one_small_write};
 pub(crate) use destroy::{destroy_replica_ops, tombstone_ops};
+pub use pool::WorkerBatch;
 pub use router::{ApplyRouter, RoutedTasks};
 
 /// The new metadata of regions that the applier has just changed, for example by a split. The applier needs this copy
@@ -95,7 +99,11 @@ impl Applier {
     pub fn run(&self, tasks: Vec<ApplyTask>) -> Result<Vec<ApplyResult>, EngineError> {
         let mut round = ApplyBatch::new(self);
         let results = tasks.into_iter().map(|task| round.apply_task(task)).collect::<Result<Vec<_>, _>>()?;
-        let ops = round.pending_ops;
+        let mut ops = round.pending_ops;
+        // A lock that cannot be read may be there.
+        let had_lock =
+            |key: &[u8]| round.base_snapshot.get_or_init(|| self.engine.snapshot()).get(Cf::Lock, key) != Ok(None);
+        transient_locks::remove_transient_locks(&mut ops, had_lock);
         let hash_tasks = round.consistency_hash_tasks;
 
         let mut batch = WriteBatch { ops };

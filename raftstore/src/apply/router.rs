@@ -3,7 +3,8 @@
 //!
 //! ```text
 //!   heavy entry, removal of a replica ─────────────────────────────► background: the apply thread, in order
-//!   light entries ── has the region a background task? ── no ──────► inline: the store loop, at once
+//!   light entries ── has the region a background task? ── no ──────► inline: the store loop, at once,
+//!                                 │                                  or a worker of the apply pool (`pool`)
 //!                                 └─ yes ──► wait here until it has none, or until its next one takes them along
 //! ```
 //!
@@ -24,18 +25,24 @@ use std::collections::{BTreeMap, VecDeque};
 use proto::{PD_REGION, RegionId};
 use raft::eraftpb::Entry;
 
+use super::{
+    cost::task_bytes,
+    pool::{ApplyPool, WorkerBatch},
+};
 use crate::{
     config::{Planted, StoreConfig},
     effect::{ApplyTask, ApplyWork},
 };
 
-/// The tasks that may start. Apply `inline` before `background` starts, and report the results in that order too.
+/// The tasks that may start. Apply `inline` before the others start, and report the results in that order too.
 #[derive(Debug, Default)]
 pub struct RoutedTasks {
     /// The tasks to apply at once, in one batch.
     pub inline: Vec<ApplyTask>,
     /// The tasks to append to the apply thread's queue. Call [`ApplyRouter::finish_oldest`] after each.
     pub background: Vec<ApplyTask>,
+    /// The batches for idle workers of the pool. Call [`ApplyRouter::finish_batch`] after each.
+    pub pooled: Vec<WorkerBatch>,
 }
 
 #[derive(Default)]
@@ -52,7 +59,7 @@ struct BackgroundTask {
     is_heavy: bool,
 }
 
-/// Divides a store's apply tasks between the store loop and the apply thread.
+/// Divides a store's apply tasks between the store loop, the apply pool and the apply thread.
 #[derive(Default)]
 pub struct ApplyRouter {
     /// The oldest comes first.
@@ -60,23 +67,36 @@ pub struct ApplyRouter {
     backlogs_by_region: BTreeMap<RegionId, RegionApplyBacklog>,
     backlog_bytes: usize,
     heavy_task_count: usize,
+    pool: ApplyPool,
     has_out_of_order_bug: bool,
 }
 
 impl ApplyRouter {
     /// A router without tasks.
     pub fn new(config: &StoreConfig) -> Self {
-        ApplyRouter { has_out_of_order_bug: config.has_planted_bug(Planted::ApplyOutOfOrder), ..ApplyRouter::default() }
+        ApplyRouter {
+            pool: ApplyPool::new(config),
+            has_out_of_order_bug: config.has_planted_bug(Planted::ApplyOutOfOrder),
+            ..ApplyRouter::default()
+        }
     }
 
     /// Takes tasks in the order in which the store has issued them. `is_heavy` must be true for a split and false for
     /// CommitMerge, as [`super::is_heavy`] is.
-    pub fn route(&mut self, tasks: Vec<ApplyTask>, is_heavy: impl Fn(&Entry) -> bool) -> RoutedTasks {
+    pub fn route(&mut self, mut tasks: Vec<ApplyTask>, is_heavy: impl Fn(&Entry) -> bool) -> RoutedTasks {
+        self.pool.hold_back(&mut tasks);
+        let mut routed = self.route_by_cost(tasks, is_heavy);
+        // A background task starts right after the inline ones, and would overtake those of its region on a worker.
+        routed.pooled = self.pool.assign(&mut routed.inline, |region| self.backlogs_by_region.contains_key(&region));
+        routed
+    }
+
+    fn route_by_cost(&mut self, tasks: Vec<ApplyTask>, is_heavy: impl Fn(&Entry) -> bool) -> RoutedTasks {
         let is_light =
             |task: &ApplyTask| matches!(&task.work, ApplyWork::Entries(entries) if !entries.iter().any(&is_heavy));
         // The common case: all tasks are light, and none has to wait.
         if tasks.iter().all(|task| !self.backlogs_by_region.contains_key(&task.region.id) && is_light(task)) {
-            return RoutedTasks { inline: tasks, background: Vec::new() };
+            return RoutedTasks { inline: tasks, ..RoutedTasks::default() };
         }
 
         let mut routed = RoutedTasks::default();
@@ -142,27 +162,26 @@ impl ApplyRouter {
         }
     }
 
+    /// Records that `worker` has applied its batch. The tasks that have waited for it go back to the front of
+    /// `unrouted_tasks`.
+    pub fn finish_batch(&mut self, worker: usize, unrouted_tasks: &mut Vec<ApplyTask>) {
+        unrouted_tasks.splice(..0, self.pool.finish(worker));
+    }
+
     /// Returns whether no background task is unfinished.
     pub fn is_idle(&self) -> bool {
         self.background_tasks.is_empty()
     }
 
-    /// Returns the bytes of the background tasks and of the tasks that wait for them.
+    /// Returns the bytes of the background tasks and of the tasks that wait for them or for a worker.
     pub(crate) fn backlog_bytes(&self) -> usize {
-        self.backlog_bytes
+        self.backlog_bytes + self.pool.waiting_bytes()
     }
 
     /// Returns the number of unfinished heavy tasks. The light ones between them do not count: a busy region gathers
     /// hundreds behind one heavy task, and they take little time.
     pub(crate) fn heavy_task_count(&self) -> usize {
         self.heavy_task_count
-    }
-}
-
-fn task_bytes(task: &ApplyTask) -> usize {
-    match &task.work {
-        ApplyWork::Entries(entries) => entries.iter().map(|entry| entry.data.len() + size_of::<Entry>()).sum(),
-        ApplyWork::Destroy(_) => 0,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Applies tasks on the caller's thread or on the apply thread, as [`ApplyRouter`] decides.
+//! Applies tasks on the caller's thread, in the apply pool or on the apply thread, as [`ApplyRouter`] decides.
 
 use std::sync::{
     Arc,
@@ -7,7 +7,7 @@ use std::sync::{
 };
 
 use super::{
-    Drivers, ThreadJoinGuard, become_bulk_thread, catch_panic, hasher,
+    Drivers, ThreadJoinGuard, become_bulk_thread, become_worker, catch_panic, hasher,
     monitor::{CallTimer, EngineWork},
 };
 use crate::{
@@ -17,7 +17,17 @@ use crate::{
     engine::EngineError,
 };
 
-/// What both threads need to apply tasks.
+/// Another thread than the store loop that applies tasks.
+#[derive(Clone, Copy)]
+enum ApplyThread {
+    Background,
+    Worker(usize),
+}
+
+/// The outcome of one batch of tasks, with the thread that has applied it.
+type FinishedBatch = (ApplyThread, Result<Event, String>);
+
+/// What all threads need to apply tasks.
 struct ApplyContext {
     applier: Applier,
     store_handle: StoreHandle,
@@ -53,13 +63,24 @@ impl ApplyContext {
         Ok(Event::Applied(results))
     }
 
-    /// Runs the apply thread, until a task fails or a channel is closed.
-    fn run_apply_thread(&self, tasks: &Receiver<ApplyTask>, results: &Sender<Result<Event, String>>) {
-        become_bulk_thread();
-        for task in tasks {
-            let result = catch_panic(|| self.apply(vec![task], &self.work.background_apply));
+    /// Runs one thread, until a task fails or a channel is closed.
+    fn run(&self, thread: ApplyThread, batches: &Receiver<Vec<ApplyTask>>, results: &Sender<FinishedBatch>) {
+        let timer = match thread {
+            ApplyThread::Background => {
+                become_bulk_thread();
+                &self.work.background_apply
+            }
+            ApplyThread::Worker(number) => {
+                // The answers to the batch's proposals then leave without another thread switch.
+                become_worker();
+                &self.work.pooled_applies[number]
+            }
+        };
+
+        for tasks in batches {
+            let result = catch_panic(|| self.apply(tasks, timer));
             let has_failed = result.is_err();
-            let is_closed = results.send(result).is_err();
+            let is_closed = results.send((thread, result)).is_err();
             // The empty event makes the store take a turn, which collects the result.
             self.store_handle.complete(Event::Applied(Vec::new()));
             if has_failed || is_closed {
@@ -69,15 +90,49 @@ impl ApplyContext {
     }
 }
 
-/// Owns the apply thread. Dropping it ends the thread after its current task; the next start replays the log.
+/// Owns one thread. Dropping it ends the thread, after its current batch if the results' channel is closed.
+struct ApplyQueue {
+    sender: Sender<Vec<ApplyTask>>,
+    // This field must be declared after the channel, so that it is closed before the thread is joined.
+    _thread: ThreadJoinGuard,
+}
+
+impl ApplyQueue {
+    fn start(
+        drivers: &Drivers,
+        thread: ApplyThread,
+        context: Arc<ApplyContext>,
+        results: Sender<FinishedBatch>,
+    ) -> std::io::Result<Self> {
+        let (sender, batches) = mpsc::channel();
+        let run = move || {
+            context.run(thread, &batches, &results);
+            Ok(())
+        };
+
+        let failed = drivers.failed.clone();
+        let handle = match thread {
+            ApplyThread::Background => drivers.tasks.spawn_vital_thread("store-apply", failed, run),
+            ApplyThread::Worker(_) => drivers.tasks.spawn_vital_thread("store-pool", failed, run),
+        };
+        Ok(ApplyQueue { sender, _thread: ThreadJoinGuard(Some(handle?)) })
+    }
+
+    fn push(&self, tasks: Vec<ApplyTask>) {
+        // If the thread has ended, its error is among the results.
+        let _ = self.sender.send(tasks);
+    }
+}
+
+/// Owns the apply thread and the pool. What they have not applied when this is dropped, the next start replays.
 pub(super) struct ApplyDriver {
     shared_apply_context: Arc<ApplyContext>,
     router: ApplyRouter,
-    /// The thread's queue, which the store's debt bounds.
-    task_sender: Sender<ApplyTask>,
-    result_receiver: Receiver<Result<Event, String>>,
-    // This field must be declared after the channels, so that they are closed before the thread is joined.
-    _thread: ThreadJoinGuard,
+    // This field must be declared before the queues, so that it is closed before their threads are joined.
+    result_receiver: Receiver<FinishedBatch>,
+    /// The apply thread's queue, which the store's debt bounds.
+    background: ApplyQueue,
+    workers: Vec<ApplyQueue>,
 }
 
 impl ApplyDriver {
@@ -96,31 +151,26 @@ impl ApplyDriver {
             consistency_hash_queue: hasher,
             work,
         });
-        let (tasks, task_receiver) = mpsc::channel();
-        let (result_sender, results) = mpsc::channel();
 
-        let thread_context = context.clone();
-        let run = move || {
-            thread_context.run_apply_thread(&task_receiver, &result_sender);
-            Ok(())
-        };
-        let thread = drivers.tasks.spawn_vital_thread("store-apply", drivers.failed.clone(), run)?;
+        let (result_sender, result_receiver) = mpsc::channel();
+        let start = |thread| ApplyQueue::start(drivers, thread, context.clone(), result_sender.clone());
         Ok(ApplyDriver {
+            background: start(ApplyThread::Background)?,
+            workers: (0..config.apply_workers).map(ApplyThread::Worker).map(start).collect::<Result<_, _>>()?,
             shared_apply_context: context,
             router: ApplyRouter::new(config),
-            task_sender: tasks,
-            result_receiver: results,
-            _thread: ThreadJoinGuard(Some(thread)),
+            result_receiver,
         })
     }
 
-    /// Applies the light tasks and starts the heavy ones. The store must get the returned events before those of the
-    /// next `collect_results`.
+    /// Applies the inline tasks and starts the others. The store must get the returned events before those of the next
+    /// `collect_results`.
     pub(super) fn apply(&mut self, tasks: Vec<ApplyTask>) -> Result<Vec<Event>, String> {
         let routed = self.router.route(tasks, is_heavy);
         self.publish_backlog();
 
-        // The inline tasks come first, because a region's background task may follow them in its log.
+        // The inline tasks come first, because a region's background task may follow them in its log, and a merge must
+        // be applied before later tasks of its source.
         let context = &self.shared_apply_context;
         let events = if routed.inline.is_empty() {
             Vec::new()
@@ -128,24 +178,27 @@ impl ApplyDriver {
             vec![context.apply(routed.inline, &context.work.inline_apply)?]
         };
         for task in routed.background {
-            // If the thread has ended, its error is among the results.
-            let _ = self.task_sender.send(task);
+            self.background.push(vec![task]);
+        }
+        for batch in routed.pooled {
+            self.workers[batch.worker].push(batch.tasks);
         }
         Ok(events)
     }
 
-    /// Appends the thread's results to `events`, and returns the tasks that waited for them to `unrouted_tasks`. Never
-    /// waits. Fails if the thread has failed.
+    /// Appends the threads' results to `events`, and returns the tasks that waited for them to `unrouted_tasks`. Never
+    /// waits. Fails if a thread has failed.
     pub(super) fn collect_results(
         &mut self,
         events: &mut Vec<Event>,
         unrouted_tasks: &mut Vec<ApplyTask>,
     ) -> Result<(), String> {
-        while !self.router.is_idle()
-            && let Ok(result) = self.result_receiver.try_recv()
-        {
+        while let Ok((thread, result)) = self.result_receiver.try_recv() {
             events.push(result?);
-            self.router.finish_oldest(unrouted_tasks);
+            match thread {
+                ApplyThread::Background => self.router.finish_oldest(unrouted_tasks),
+                ApplyThread::Worker(number) => self.router.finish_batch(number, unrouted_tasks),
+            }
             self.publish_backlog();
         }
         Ok(())

@@ -3,6 +3,7 @@
 //! ```text
 //!  store loop   inbox ─► turn ─► answers, sends ─► apply ─► turn ─► answers ─► log write + fdatasync ─► turn …
 //!  apply        heavy tasks: large writes, ingestions, splits, removals of replicas
+//!  log, pool    with cores to spare: the log writes · light tasks
 //!  maintenance  sync of the state engine, purge of the log, free space
 //!  monitor      the backlog of flushes, compactions and the apply thread
 //!  verify       hashing marked regions
@@ -21,12 +22,17 @@
 //! share, and for an ingestion, which keeps writers out until the manifest has it. If such a write hangs, the loop
 //! stalls as it does for the Raft log.
 //!
+//! With many cores that one thread would limit the node. So a store with an apply pool hands light entries to its
+//! workers, and the log writes to a thread of their own, and the loop only takes turns. It still stalls while
+//! any of that work hangs, so a store fails in the same way with and without a pool.
+//!
 //! While the loop is parked, a worker thread (such as a SQL session's) that queues an event calls `turn` itself. This
 //! is flat combining (Hendler et al., 2010), and saves a thread switch. A worker never writes the log, and applies only
-//! small entries of regions that this store leads. For everything else it wakes the loop.
+//! small entries of regions that this store leads, or of any if there is a pool. For everything else it wakes the loop.
 
 mod apply;
 mod hasher;
+mod log_writer;
 mod maintenance;
 mod monitor;
 #[cfg(feature = "planted-bugs")]
@@ -54,9 +60,10 @@ use crate::{
     apply::is_one_small_write,
     effect::{ApplyTask, Effects, LogWrite},
     engine::Engine,
-    log::{LogBatch, LogEngine},
+    log::LogEngine,
 };
 
+use log_writer::{LogThread, LogWriter};
 pub use time_slice::become_bulk_thread;
 pub(crate) use time_slice::try_run_at_low_priority;
 use time_slice::{DEFAULT_TIME_SLICE_NS, SHORT_TIME_SLICE_NS, set_time_slice};
@@ -70,6 +77,11 @@ const SLOW_INLINE_EVENT_LOOP_THRESHOLD: Duration = Duration::from_millis(20);
 /// How long worker threads leave all events to the store loop, after one of them has exceeded
 /// `SLOW_INLINE_EVENT_LOOP_THRESHOLD`.
 const SLOW_INLINE_EVENT_LOOP_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The store takes no turn while a log write or a batch of the pool has been running for longer than this.
+const MAX_DELEGATED_WORK_AGE: Duration = Duration::from_millis(100);
+/// How often the stalled loop looks whether that work has ended. Its event wakes nobody if others wait in the inbox.
+const STALL_POLL: Duration = Duration::from_millis(5);
 
 thread_local! {
     static IS_WORKER: Cell<bool> = const { Cell::new(false) };
@@ -126,18 +138,25 @@ impl RunningStore {
     /// Starts the threads of a store.
     pub fn start(core: StoreCore, handle: StoreHandle, drivers: Drivers) -> std::io::Result<RunningStore> {
         let stopping = Arc::new(AtomicBool::new(false));
-        let work = Arc::new(monitor::EngineWork::default());
+        let work = Arc::new(monitor::EngineWork::new(core.config().apply_workers));
         let monitor = monitor::MonitorThread::start(&drivers, handle.clone(), work.clone())?;
         let maintenance = maintenance::MaintenanceThread::start(&drivers, handle.clone(), work.clone())?;
         let snapshots = snapshots::SnapshotWorkers::start(&drivers, handle.clone())?;
         let hasher = hasher::ConsistencyHashWorker::start(&drivers, handle.clone())?;
 
+        let log_writer = LogWriter::new(&drivers, handle.clone());
+        let has_pool = core.config().apply_workers > 0;
+        let log_thread =
+            if has_pool { Some(LogThread::start(&drivers, log_writer.clone(), work.clone())?) } else { None };
+
         let hash_queue = hasher.queue.clone();
         let store_loop = StoreLoop {
-            apply_driver: apply::ApplyDriver::start(&drivers, core.config(), handle.clone(), hash_queue, work)?,
+            apply_driver: apply::ApplyDriver::start(&drivers, core.config(), handle.clone(), hash_queue, work.clone())?,
+            work,
             core,
             handle: handle.clone(),
-            log_engine: drivers.log,
+            log_writer,
+            log_thread,
             transport: drivers.transport,
             clock: drivers.clock,
             engine_sync_trigger: maintenance.engine_sync_trigger.clone(),
@@ -240,6 +259,11 @@ fn run_store_loop(
                 return Ok(());
             }
 
+            if store_loop.is_stalled() {
+                std::thread::park_timeout(STALL_POLL);
+                continue;
+            }
+
             let events = store_loop.handle.take_events();
             let now = store_loop.clock.now();
             let next_turn = store_loop.core.next_turn();
@@ -282,7 +306,10 @@ struct StoreLoop {
     core: StoreCore,
     handle: StoreHandle,
     apply_driver: apply::ApplyDriver,
-    log_engine: Arc<dyn LogEngine>,
+    work: Arc<monitor::EngineWork>,
+    log_writer: LogWriter,
+    /// Without it, the loop writes the log itself.
+    log_thread: Option<LogThread>,
     transport: Arc<dyn Transport>,
     clock: Arc<dyn MonotonicClock>,
     engine_sync_trigger: maintenance::EngineSyncTrigger,
@@ -302,23 +329,36 @@ impl StoreLoop {
             && self.inline_poll_state.fatal_error.is_none()
     }
 
+    fn is_stalled(&self) -> bool {
+        self.log_thread.is_some() && self.work.delegated_work_age(self.clock.now()) > MAX_DELEGATED_WORK_AGE
+    }
+
     /// Processes the store's queued events on the calling worker thread, while the store loop's own thread sleeps.
     /// Returns `false` if work remains, so that the caller must wake that thread.
     fn poll_on_caller_thread(&mut self) -> bool {
         let started_at = self.clock.now();
         // A worker has its own client to serve, so it declines after a recent slow turn.
         let may_be_slow = Some(started_at) < self.inline_poll_state.backoff_until;
-        if self.inline_poll_state.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
+        if self.inline_poll_state.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow || self.is_stalled() {
             return false;
         }
 
-        // A worker applies only a single small write of a region that this store leads. The rest is left to the loop.
+        // A worker applies only a single small write, and that of a follower only if no log write must come first. The
+        // rest is left to the loop.
         let turns = || {
             let mut events = self.handle.take_events();
-            while self.process_events(events)? && is_one_small_write(&self.deferred_apply_tasks) {
+            loop {
+                let may_apply = self.process_events(events)? || self.log_thread.is_some();
+                let tasks = &self.deferred_apply_tasks;
+                if !may_apply || tasks.is_empty() || !is_one_small_write(tasks) {
+                    return Ok(());
+                }
+
                 events = self.run_deferred_apply_tasks()?;
+                if events.is_empty() {
+                    return Ok(());
+                }
             }
-            Ok(())
         };
         self.inline_poll_state.fatal_error = catch_panic(turns).err();
 
@@ -340,7 +380,7 @@ impl StoreLoop {
             if !completed.is_empty() {
                 completed = self.process_events_and_apply(completed)?;
             }
-            if let Some(written) = self.flush_log_writes()? {
+            if let Some(written) = self.log_writer.write(&mut self.queued_log_writes)? {
                 completed.push(written);
                 completed.extend(self.handle.take_events());
             }
@@ -362,9 +402,9 @@ impl StoreLoop {
     }
 
     /// Passes events to `StoreCore`, then sends the resulting answers and messages, and queues the disk work. Returns
-    /// whether a region that this store leads has entries to apply, or entries have waited for the apply thread.
+    /// whether a region that this store leads has entries to apply, or entries have waited for another thread.
     fn process_events(&mut self, mut events: Vec<Event>) -> Result<bool, String> {
-        // Finished work of the apply thread becomes events, and releases the tasks that were queued behind it.
+        // Finished work of the other threads becomes events, and releases the tasks that were queued behind it.
         let task_count = self.deferred_apply_tasks.len();
         self.apply_driver.collect_results(&mut events, &mut self.deferred_apply_tasks)?;
         let has_late_tasks = self.deferred_apply_tasks.len() > task_count;
@@ -376,7 +416,10 @@ impl StoreLoop {
             send_messages_in_batches(messages, |frame| self.transport.send(store, frame));
         }
 
-        self.queued_log_writes.extend(effects.log);
+        match (&self.log_thread, effects.log) {
+            (Some(thread), Some(write)) => thread.push(write)?,
+            (_, write) => self.queued_log_writes.extend(write),
+        }
         if effects.maintenance {
             self.engine_sync_trigger.request_engine_sync();
         }
@@ -389,39 +432,6 @@ impl StoreLoop {
 
     fn run_deferred_apply_tasks(&mut self) -> Result<Vec<Event>, String> {
         self.apply_driver.apply(std::mem::take(&mut self.deferred_apply_tasks))
-    }
-
-    /// Performs all pending log writes, with at most one sync.
-    fn flush_log_writes(&mut self) -> Result<Option<Event>, String> {
-        let Some(last) = self.queued_log_writes.last().map(|write| write.sequence) else { return Ok(None) };
-        let sync = self.queued_log_writes.iter().any(|write| write.sync);
-
-        let started_at = self.clock.now();
-        self.record_log_write_metrics();
-        // The write shows in the traces of the proposals that it contains, until `_spans` is dropped.
-        let _spans = self.handle.metrics_without_refresh().proposal_traces.record_log_write(sync, |region| {
-            let mut regions = self.queued_log_writes.iter().flat_map(|write| &write.batch.regions);
-            regions.any(|(id, log)| *id == region && !log.entries.is_empty())
-        });
-
-        // A sync of the last write makes the earlier ones durable too.
-        let mut writes = self.queued_log_writes.drain(..).map(|w| w.batch).peekable();
-        while let Some(batch) = writes.next() {
-            let sync = sync && writes.peek().is_none();
-            write_log_batch(&*self.log_engine, batch, sync)?;
-        }
-        self.handle
-            .metrics_without_refresh()
-            .log_write_seconds
-            .observe(self.clock.now().since(started_at).as_secs_f64());
-        Ok(Some(Event::LogWritten(last)))
-    }
-
-    fn record_log_write_metrics(&self) {
-        let regions = || self.queued_log_writes.iter().flat_map(|write| &write.batch.regions);
-        let bytes: usize = regions().flat_map(|(_, log)| &log.entries).map(|entry| entry.data.len()).sum();
-        self.handle.metrics_without_refresh().regions_per_log_write.observe(regions().count() as f64);
-        self.handle.metrics_without_refresh().log_write_bytes.observe(bytes as f64);
     }
 }
 
@@ -444,10 +454,6 @@ fn send_messages_in_batches(messages: Vec<RaftMessage>, mut send: impl FnMut(Vec
         frame.push(message);
     }
     send(frame);
-}
-
-fn write_log_batch(log: &dyn LogEngine, batch: LogBatch, sync: bool) -> Result<(), String> {
-    log.write(batch, sync).map_err(|e| format!("a write to the Raft log failed: {e}"))
 }
 
 #[cfg(test)]

@@ -48,15 +48,35 @@ impl CallTimer {
     }
 }
 
-/// What the store's other threads have to do in the state engine.
+/// What the store's other threads have to do in the engines.
 #[derive(Default)]
 pub(super) struct EngineWork {
     pub(super) inline_apply: CallTimer,
+    /// One for each worker of the apply pool.
+    pub(super) pooled_applies: Vec<CallTimer>,
     pub(super) background_apply: CallTimer,
     pub(super) sync: CallTimer,
+    /// That of the log's own thread.
+    pub(super) log_write: CallTimer,
     /// The apply thread's backlog.
     pub(super) apply_bytes: AtomicU64,
     pub(super) apply_tasks: AtomicU64,
+}
+
+impl EngineWork {
+    pub(super) fn new(apply_workers: usize) -> Self {
+        EngineWork { pooled_applies: (0..apply_workers).map(|_| CallTimer::default()).collect(), ..Default::default() }
+    }
+
+    /// Returns for how long the oldest work has been running that the store loop would do itself without a pool.
+    pub(super) fn delegated_work_age(&self, now: Instant) -> Duration {
+        self.pooled_applies.iter().map(|timer| timer.age(now)).fold(self.log_write.age(now), Duration::max)
+    }
+
+    /// Returns for how long the oldest unfinished batch of light entries has been running.
+    fn light_apply_age(&self, now: Instant) -> Duration {
+        self.pooled_applies.iter().map(|timer| timer.age(now)).fold(self.inline_apply.age(now), Duration::max)
+    }
 }
 
 /// Owns the monitor's thread. Dropping it ends the thread.
@@ -138,7 +158,7 @@ impl Monitor {
             are_compactions_paused: self.engine.damage().is_set(),
             apply_bytes: self.work.apply_bytes.load(Ordering::Relaxed),
             apply_tasks: self.work.apply_tasks.load(Ordering::Relaxed),
-            inline_apply_age: self.work.inline_apply.age(now),
+            inline_apply_age: self.work.light_apply_age(now),
             background_apply_age: self.work.background_apply.age(now),
             sync_age: self.work.sync.age(now),
         }

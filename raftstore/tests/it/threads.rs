@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{StreamExt, TryStreamExt};
 use proto::{
     Batch, Cf, Epoch, KeyRange, Peer, PeerId, PeerRole, Region, RegionId, StoreId,
     wire::{RaftFrame, RaftMessage, region_error::Kind},
@@ -118,6 +119,9 @@ impl Cluster {
             // The log is so short that a store that is briefly down needs a snapshot.
             log: LogBounds { entries: 20, bytes: 1 << 20, cut_entries: 5 },
             sync_every: Duration::from_millis(50),
+            // The first store has no pool, and its loop writes the log.
+            apply_workers: store.0 as usize - 1,
+            min_pooled_bytes: 0,
             ..StoreConfig::new(store, 7)
         };
         let (core, handle) = StoreCore::open(config, engine.clone(), log.clone(), self.clock.clone()).unwrap();
@@ -212,13 +216,16 @@ async fn what_was_acknowledged_is_there_after_a_restart() {
 
 const LARGE_VALUE_BYTES: usize = 100_000;
 
-/// Holds up each thread that writes a large value, until the sender of the channel is dropped.
-struct LargeWriteGate(Mutex<std::sync::mpsc::Receiver<()>>);
+/// Holds up each thread that writes a value of a certain size, until the sender of the channel is dropped.
+struct WriteGate {
+    value_bytes: usize,
+    receiver: Mutex<std::sync::mpsc::Receiver<()>>,
+}
 
-impl Observer for LargeWriteGate {
+impl Observer for WriteGate {
     fn writing(&self, ops: &[WriteOp]) {
-        if ops.iter().any(|op| matches!(op, WriteOp::Put(_, _, value) if value.len() == LARGE_VALUE_BYTES)) {
-            self.0.lock().unwrap().recv().unwrap_err();
+        if ops.iter().any(|op| matches!(op, WriteOp::Put(_, _, value) if value.len() == self.value_bytes)) {
+            self.receiver.lock().unwrap().recv().unwrap_err();
         }
     }
     fn written(&self, _: &[WriteOp]) {}
@@ -233,7 +240,7 @@ async fn a_large_write_holds_up_only_its_own_region() {
     let cluster = start(&directories[..1], &regions);
     let (store, _) = futures::join!(cluster.leader(RegionId(1)), cluster.leader(RegionId(2)));
     let (gate, receiver) = std::sync::mpsc::channel();
-    store.observe(Arc::new(LargeWriteGate(receiver.into())));
+    store.observe(Arc::new(WriteGate { value_bytes: LARGE_VALUE_BYTES, receiver: receiver.into() }));
 
     let [busy, other] = regions.each_ref().map(target);
     // The store loop does not wait for a long queue either.
@@ -250,6 +257,52 @@ async fn a_large_write_holds_up_only_its_own_region() {
     drop(gate);
     writes.await.unwrap();
     assert_eq!(store.snapshot(&busy).await.unwrap().engine.get(Cf::Data, b"a").unwrap(), Some("later".into()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_pool_applies_the_writes_of_each_region_in_order() {
+    let directories = directories();
+    let regions = [region(2, "", "h"), region(3, "h", "p"), region(4, "p", "")];
+    let cluster = start(&directories, &regions);
+    let pooled_store = &cluster.handles[2];
+
+    let count_up = async |region: &Region, key: &str| {
+        cluster.hand_over(region, pooled_store).await;
+        let target = target(region);
+        let writes = (1..=500).map(|count| {
+            // Each tenth write is heavy, and must neither overtake the pool nor be overtaken.
+            let padding = if count % 10 == 0 { " ".repeat(LARGE_VALUE_BYTES) } else { String::new() };
+            pooled_store.propose(&target, put(key, &format!("{count}{padding}")))
+        });
+        futures::stream::iter(writes).buffered(4).try_collect::<()>().await.unwrap();
+        pooled_store.snapshot(&target).await.unwrap().engine.get(Cf::Data, key.as_bytes()).unwrap().unwrap()
+    };
+    let values =
+        futures::future::join_all(regions.iter().zip(["a", "i", "x"]).map(|(region, key)| count_up(region, key)));
+    for value in values.await {
+        assert_eq!(value.trim_ascii(), b"500");
+    }
+}
+
+#[tokio::test]
+async fn a_store_whose_pool_hangs_loses_its_leaderships() {
+    let directories = directories();
+    let regions = [region(2, "", "")];
+    let cluster = start(&directories, &regions);
+    let (gate, receiver) = std::sync::mpsc::channel();
+    let pooled_store = &cluster.handles[2];
+    cluster.hand_over(&regions[0], pooled_store).await;
+    pooled_store.observe(Arc::new(WriteGate { value_bytes: 1000, receiver: receiver.into() }));
+
+    let target = target(&regions[0]);
+    let mut write = Box::pin(pooled_store.propose(&target, put("a", &"v".repeat(1000))));
+    assert!(futures::poll!(&mut write).is_pending());
+    let is_led_by_another = |replica: &raftstore::ReplicaStatus| {
+        replica.view.leader.is_some_and(|leader| leader.store != pooled_store.store())
+            && replica.view.term > pooled_store.status(RegionId(2)).unwrap().view.term
+    };
+    wait_for(&cluster.handles[0], is_led_by_another).await;
+    drop(gate);
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::{config::NodeSettings, process::Server};
-pub use scrubber::Scrubber;
+pub use scrubber::{ScrubPace, Scrubber};
 
 /// The exit code after a disk failure, when acknowledged data may be missing: EX_IOERR of sysexits.
 const DISK_FAILED: i32 = 74;
@@ -139,7 +139,7 @@ impl Storage {
         };
         let (engine, log) = open().map_err(StartError::Boot)?;
 
-        let scrubber = Scrubber::start(&engine, ledger.clone(), damage.clone(), settings.scrub_rate, tasks)
+        let scrubber = Scrubber::start(&engine, ledger.clone(), damage.clone(), settings.scrub_pace, tasks)
             .context("starting the scrubber's thread")?;
         Ok(Storage {
             data_dir,

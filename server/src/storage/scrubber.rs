@@ -1,7 +1,7 @@
 //! The scrubber: a thread that reads the store's files at a limited rate, and compares them with their checksums.
 //!
 //! It covers the SST files, the manifest and the Raft log. It reads the files themselves, so the block cache hides no
-//! damage from it.
+//! damage from it. Files decay over months, so a pass begins once in a period, and a small store is mostly left alone.
 
 use std::{
     sync::{
@@ -12,7 +12,9 @@ use std::{
     time::Duration,
 };
 
+use platform::clock::SystemClock;
 use raftstore::{
+    MonotonicClock,
     damage::{DamageSlot, Severity},
     driver::tasks::TaskRegistry,
     engine::{
@@ -24,8 +26,17 @@ use raftstore::{
 
 /// The pause before the first pass, which leaves the disk to the node's start.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
-/// The pause between two passes, so that a small store is not read all the time.
-const PAUSE: Duration = Duration::from_secs(30);
+/// The least pause between two passes, and the pause after one that has ended early.
+const MIN_PAUSE: Duration = Duration::from_secs(30);
+
+/// How much the scrubber reads.
+#[derive(Clone, Copy, Debug)]
+pub struct ScrubPace {
+    /// The rate during a pass. Zero disables the scrubber.
+    pub bytes_per_second: u64,
+    /// The time from the start of one pass to that of the next, unless a pass takes longer.
+    pub period: Duration,
+}
 
 /// What the scrubber has done since the node started.
 #[derive(Debug, Default)]
@@ -47,25 +58,25 @@ struct ScrubThread {
     engine: Weak<RocksEngine>,
     ledger: Arc<SyncLedger>,
     damage: Arc<DamageSlot>,
-    bytes_per_second: u64,
+    pace: ScrubPace,
     counts: Arc<ScrubCounts>,
     stop: Receiver<()>,
 }
 
 impl Scrubber {
-    /// Starts the thread. With a `bytes_per_second` of 0 there is none.
+    /// Starts the thread. With a rate of 0 there is none.
     pub(super) fn start(
         engine: &Arc<RocksEngine>,
         ledger: Arc<SyncLedger>,
         damage: Arc<DamageSlot>,
-        bytes_per_second: u64,
+        pace: ScrubPace,
         tasks: &Arc<TaskRegistry>,
     ) -> std::io::Result<Scrubber> {
         let (stop_sender, stop) = mpsc::channel();
         let counts = Arc::<ScrubCounts>::default();
-        if bytes_per_second > 0 {
+        if pace.bytes_per_second > 0 {
             let engine = Arc::downgrade(engine);
-            let thread = ScrubThread { engine, ledger, damage, bytes_per_second, counts: counts.clone(), stop };
+            let thread = ScrubThread { engine, ledger, damage, pace, counts: counts.clone(), stop };
             tasks.spawn_restartable_thread("store-scrub", move || thread.run())?;
         }
         Ok(Scrubber { counts, _stop: stop_sender })
@@ -76,10 +87,14 @@ impl ScrubThread {
     fn run(&self) {
         let mut pause = FIRST_PAUSE;
         while self.wait(pause) && !self.damage.is_set() {
-            pause = PAUSE;
+            let started_at = SystemClock.now();
+            pause = MIN_PAUSE;
             match self.scrub_files() {
                 Ok(Some((severity, defect))) => self.damage.report(severity, &defect),
-                Ok(None) => drop(self.counts.passes.fetch_add(1, Ordering::Relaxed)),
+                Ok(None) => {
+                    self.counts.passes.fetch_add(1, Ordering::Relaxed);
+                    pause = self.pace.period.saturating_sub(SystemClock.now().since(started_at)).max(MIN_PAUSE);
+                }
                 Err(error) => tracing::warn!(%error, "the scrubber's pass ends early"),
             }
         }
@@ -94,7 +109,7 @@ impl ScrubThread {
     fn scrub_files(&self) -> anyhow::Result<Option<(Severity, String)>> {
         let mut pace = |bytes: u64| {
             self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
-            self.wait(Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64));
+            self.wait(Duration::from_secs_f64(bytes as f64 / self.pace.bytes_per_second as f64));
         };
 
         for file in self.files()? {

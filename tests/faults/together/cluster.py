@@ -2,6 +2,7 @@
 
 import collections
 import json
+import os
 import socket
 import ssl
 import urllib.request
@@ -14,7 +15,7 @@ from tests.harness.servers import DurableFlareDB, free_ports
 
 PASSWORD = "together"
 # The safe point advances every half of the retention, and each step waits for that.
-FLAGS = ["--gc-retention", "12s", "--memory", "1GiB"]
+FLAGS = ["--gc-retention", "12s", "--memory", "1GiB", "--scrub-every", "30s"]
 
 
 class Cluster(EncryptedFlareDB, DurableFlareDB):
@@ -46,6 +47,8 @@ class Cluster(EncryptedFlareDB, DurableFlareDB):
     def node_flags(self, n):
         audit_log = self.folder / f"node{n + 1}.audit"
         flags = ["--audit-log", str(audit_log), "--labels", f"region=here,zone={n}"]
+        # Every other node has an apply pool and a thread for its log.
+        flags += ["--cpus", "8"] if n % 2 and "FLAREDB_CPUS" not in os.environ else []
         return [*super().node_flags(n), *flags, "--flight-listen", f"127.0.0.1:{self.flight[n]}"]
 
     def data_dir(self, n):

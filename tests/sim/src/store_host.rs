@@ -4,6 +4,7 @@
 //!   inbox wakes ──► turn ──► answers, messages          (at once)
 //!                    │ log write ──► append ┄ sync time ┄► LogWritten      one at a time, in order
 //!                    │ apply     ┄ apply time ┄► Applied                   one at a time, in order
+//!                    │   ├ batches of the pool ┄ a longer time ┄► Applied  side by side
 //!                    │   └ heavy tasks ┄ a longer time ┄► Applied          one at a time, in order
 //!                    │ upkeep    ┄ sync time ┄► engine synced, log purged ► UpkeepDone
 //!                    └ snapshots ┄ made ┄► SnapshotMade; taken step by step ┄► SnapshotTaken   one at a time
@@ -23,7 +24,7 @@ use prost::Message;
 use proto::{LogIndex, PD_REGION, Peer, PeerRole, RegionId, Term, wire};
 use raftstore::{
     Applier, Effects, Event, MonotonicClock, ReplicaStatus, Role, SnapshotDriver, StoreCore, StoreHandle, Transport,
-    apply::{ApplyRouter, is_heavy},
+    apply::{ApplyRouter, WorkerBatch, is_heavy},
     effect::{ApplyResult, ApplyTask, ApplyWork, LogWrite, MergeStep, RegionChange, SnapshotTask},
     engine::Engine,
     engine::run::RunIndex,
@@ -44,7 +45,7 @@ const WAKE_UP_MAX: Duration = Duration::from_micros(40);
 const SILENT_ELECTIONS: u32 = 3;
 /// The maximum simulated time for applying one batch of committed Raft entries.
 const APPLY_MAX: Duration = Duration::from_micros(300);
-/// The maximum simulated time for one task of the apply thread.
+/// The maximum simulated time for one task of the apply thread, or one batch of the pool.
 const BACKGROUND_APPLY_MAX: Duration = Duration::from_millis(2);
 /// One in this many ordinary entries counts as heavy, because the workloads write few large ones.
 const HEAVY_EVERY: u64 = 8;
@@ -341,7 +342,7 @@ impl StoreHost {
         };
 
         self.schedule(after, "apply", 0, |host| {
-            let (inline, was_idle) = {
+            let (inline, pooled, was_idle) = {
                 let mut state = host.state.lock();
                 let tasks = std::mem::take(&mut state.queued_applies);
                 let was_idle = state.router.is_idle();
@@ -350,7 +351,7 @@ impl StoreHost {
                 let routed = state.router.route(tasks, |e| is_heavy(e) || (e.context.is_empty() && is_picked(e.index)));
                 state.background_applies.extend(routed.background);
                 state.applying = false;
-                (routed.inline, was_idle)
+                (routed.inline, routed.pooled, was_idle)
             };
 
             if was_idle {
@@ -361,6 +362,22 @@ impl StoreHost {
             if !inline.is_empty() {
                 host.apply(inline);
             }
+            for batch in pooled {
+                host.schedule_pooled_apply(batch);
+            }
+        });
+    }
+
+    /// Schedules the end of a batch of the simulated apply pool.
+    fn schedule_pooled_apply(self: &Arc<Self>, batch: WorkerBatch) {
+        let after = self.state.lock().rng.random_range(Duration::ZERO..BACKGROUND_APPLY_MAX);
+        self.schedule(after, "pooled apply", batch.worker as u64, move |host| {
+            {
+                let state = &mut *host.state.lock();
+                state.router.finish_batch(batch.worker, &mut state.queued_applies);
+            }
+            host.drivers.world.count("applies in the pool", 1);
+            host.apply(batch.tasks);
         });
     }
 

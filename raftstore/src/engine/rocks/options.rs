@@ -1,5 +1,6 @@
 //! RocksDB's options: for the database, for each column family, and for table files.
 
+use proto::keyspace::PREFIX_LEN;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Env, InfoLogger, LogLevel, Options,
     SliceTransform,
@@ -60,16 +61,21 @@ const DELAY_BOTTOMMOST_COMPACTION_OPTION: &str = "bottommost_file_compaction_del
 /// A RocksDB option that records a checksum of each whole SST file in the manifest.
 const FILE_CHECKSUMS_OPTION: &str = "file_checksum_gen_factory=FileChecksumGenCrc32cFactory";
 
-/// A RocksDB option that turns write groups off. They would save no sync here, and a small batch of the store loop
-/// would wait for a large one of the apply thread that came after it.
-const DISABLE_GROUP_COMMIT_OPTION: &str = "max_write_batch_group_size_bytes=1";
+/// A RocksDB option that keeps write groups small. The members of a group fill the memtables side by side, which the
+/// apply pool needs. But they end together, so a small batch must not be joined by a large one of the apply thread.
+/// RocksDB lets a small batch's group grow by an eighth of this limit.
+const SMALL_WRITE_GROUPS_OPTION: &str = "max_write_batch_group_size_bytes=262144";
+
+/// A RocksDB option with which a memtable remembers its last insertion for each table and index, and searches from
+/// there. The keys of a transaction alternate between indexes, but within each they ascend, and often lie side by side.
+const INSERT_HINTS_OPTION: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.";
 
 /// A RocksDB option that turns the preallocation of files off. It would take a memtable's size, about 70 MB, for an
 /// empty write-ahead log. It only makes frequent syncs cheaper, and commits sync the Raft log instead.
 const NO_PREALLOCATION_OPTION: &str = "allow_fallocate=false";
 
 pub(super) fn database_options(options: RocksOptions, env: Option<&Env>) -> Options {
-    let settings = [FILE_CHECKSUMS_OPTION, DISABLE_GROUP_COMMIT_OPTION, NO_PREALLOCATION_OPTION].join(";");
+    let settings = [FILE_CHECKSUMS_OPTION, SMALL_WRITE_GROUPS_OPTION, NO_PREALLOCATION_OPTION].join(";");
     let mut db = Options::default().get_options_from_string(settings.as_str()).expect("RocksDB has the options");
     if let Some(env) = env {
         db.set_env(env);
@@ -127,8 +133,11 @@ pub(super) fn table_options() -> BlockBasedOptions {
 /// Returns the SST options for the column family `cf`. The Bloom filters of `data` index keys without their version
 /// suffix, and those of the other families index whole keys. With `None`, filters index both, so that the file can be
 /// ingested into any family.
-pub(super) fn sst_file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
-    let mut options = Options::default();
+pub(super) fn sst_file_options(table: BlockBasedOptions, cf: Option<Cf>) -> Options {
+    with_sst_file_options(Options::default(), table, cf)
+}
+
+fn with_sst_file_options(mut options: Options, mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     if cf == Some(Cf::Data) {
         options = options.get_options_from_string(DELAY_BOTTOMMOST_COMPACTION_OPTION).expect("RocksDB has the option");
     }
@@ -162,7 +171,8 @@ pub(super) fn column_family_options(cf: Cf, memtable_bytes: usize, cache: &Cache
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
 
-    let mut family = sst_file_options(table, Some(cf));
+    let hints = Options::default().get_options_from_string(format!("{INSERT_HINTS_OPTION}{PREFIX_LEN}"));
+    let mut family = with_sst_file_options(hints.expect("RocksDB has the option"), table, Some(cf));
     backlog::disable_write_stalls(&mut family);
     family.set_level_compaction_dynamic_level_bytes(true);
     // Reads must skip tombstones until they are compacted away, so compact files with many deletions early.

@@ -85,6 +85,7 @@ pub const BUGS: &[Bug] = &[
     Bug::Store(raftstore::Planted::TornApply),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::ApplyOutOfOrder),
+    Bug::Store(raftstore::Planted::OvertakeApplyPool),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::CutLogVotes),
     #[cfg(feature = "planted-bugs")]

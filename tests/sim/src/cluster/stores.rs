@@ -61,6 +61,9 @@ fn config(node: NodeIndex, bug: Bug, seed: u64) -> StoreConfig {
         spare_pause: defaults.spare_pause / 4,
         log: SHORT_LOG,
         sync_every: SYNC_EVERY,
+        // A third of the stores have no pool. The workloads write little, so the others hand it whatever they may.
+        apply_workers: (seed % 3) as usize,
+        min_pooled_bytes: 0,
         ..defaults
     }
 }

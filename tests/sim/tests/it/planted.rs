@@ -114,6 +114,11 @@ fn an_entry_that_overtakes_the_apply_thread_is_found() {
 }
 
 #[test]
+fn an_entry_that_overtakes_the_apply_pool_is_found() {
+    must_be_found(Kind::Stores, 5, Bug::Store(Store::OvertakeApplyPool));
+}
+
+#[test]
 fn a_snapshot_half_ingested_is_found() {
     must_be_found(Kind::Stores, 20, Bug::Store(Store::UnmarkedSnapshot));
 }

@@ -93,6 +93,7 @@ fn registers_in_stores_are_linearizable() {
             "snapshots",
             "relapses",
             "applies beside the apply thread",
+            "applies in the pool",
             "regions that fell asleep",
             "sleeping leaders killed",
             "reads by quorum",

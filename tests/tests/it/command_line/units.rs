@@ -8,7 +8,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use super::{Process, START, assert_refused};
 
-const DURATION_FLAGS: [(&str, &str); 16] = [
+const DURATION_FLAGS: [(&str, &str); 17] = [
+    (START, "--scrub-every"),
     (START, "--session-balance-interval"),
     (START, "--down-after"),
     (START, "--gc-retention"),
