@@ -24,7 +24,7 @@ import tempfile
 import time
 
 from tests.harness import pgbench
-from tests.harness.servers import FlareDB, Postgres
+from tests.harness.servers import FlareDB, Postgres, System
 
 WORKLOADS = pathlib.Path(__file__).parent / "workloads"
 # Lower limits of the speed relative to PostgreSQL: of the geometric mean, and of the slowest statement.
@@ -49,6 +49,13 @@ def statements(file, options):
     return {name: head + text for name, text in zip(sections[::2], sections[1::2]) if re.search(options.only, name)}
 
 
+def load(system: System, workload: str, orders: int, database: str = "postgres") -> None:
+    """Creates and fills the tables of a folder of `workloads`."""
+    psql = ["psql", "-Xq", "-h", "127.0.0.1", "-p", str(system.sql_port()), "-U", "postgres", "-v", "ON_ERROR_STOP=1"]
+    schema = WORKLOADS / workload / "schema.sql"
+    subprocess.run([*psql, "-d", database, "-v", f"n={orders}", "-f", schema, "-c", "VACUUM"], check=True)
+
+
 @contextlib.contextmanager
 def loaded(options, orders, flags=()):
     """Starts FlareDB, PostgreSQL and the baseline, and loads the workload's data into each."""
@@ -63,22 +70,7 @@ def loaded(options, orders, flags=()):
         for system in systems:
             stack.enter_context(system)
             began = time.monotonic()
-            psql = [
-                "psql",
-                "-Xq",
-                "-h",
-                "127.0.0.1",
-                "-p",
-                str(system.sql_port()),
-                "-U",
-                "postgres",
-                "-v",
-                "ON_ERROR_STOP=1",
-            ]
-            subprocess.run(
-                [*psql, "-v", f"n={orders}", "-f", WORKLOADS / options.workload / "schema.sql", "-c", "VACUUM"],
-                check=True,
-            )
+            load(system, options.workload, orders)
             print(f"{system.name}: {orders} orders loaded in {time.monotonic() - began:.0f} s", flush=True)
         yield systems
 

@@ -82,6 +82,13 @@ STATEMENTS = {
 }
 
 
+def set_up(session: psycopg.Connection, rows: int) -> None:
+    for statement in SETUP.format(rows=rows).split(";\n"):
+        session.execute(statement)
+    for name, body in LOOPS.items():
+        session.execute(LOOP_FUNCTION.format(name=name, body=body))
+
+
 def timed(session, statement):
     """The milliseconds and the answer. A statement that is stopped takes infinitely long."""
     began = time.monotonic()
@@ -121,10 +128,7 @@ def main():
             )
         sessions = [stack.enter_context(pgbench.connect(stack.enter_context(system))) for system in systems]
         for session in sessions:
-            for statement in SETUP.format(rows=options.rows).split(";\n"):
-                session.execute(statement)
-            for name, body in LOOPS.items():
-                session.execute(LOOP_FUNCTION.format(name=name, body=body))
+            set_up(session, options.rows)
             session.execute(f"SET statement_timeout = '{LIMIT_SECONDS}s'")
         print(f"{'ms':<36}", *(f"{system.name:>10}" for system in systems), f"{'speed':>6}")
         for name, statement in STATEMENTS.items():

@@ -30,7 +30,10 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # Debian 12 has an older glibc than the runner, so the packages run on more systems.
-    container: rust:1.100-bookworm
+    container:
+      image: rust:1.100-bookworm
+      # The layout of the code samples a cluster with perf. Ubuntu's kernel allows that only with this capability.
+      options: --cap-add SYS_ADMIN
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v5

@@ -1,6 +1,6 @@
-//! Tells the linker how to make optimised binaries smaller.
+//! Tells the linker how to make optimised binaries smaller, and fit for a new layout.
 
-use std::{env, process::Command};
+use std::env;
 
 /// Sets the linker flags. They apply only to a native optimised build for x86-64 Linux, where Rust links with its own
 /// LLD.
@@ -16,11 +16,7 @@ fn main() {
     // Each crate has its own copies of generic functions. Folding them also saves misses of the instruction cache.
     println!("cargo:rustc-link-arg-bins=-Wl,--icf=all");
 
-    // Packed relocations need glibc 2.36.
-    let libc = Command::new("getconf").arg("GNU_LIBC_VERSION").output().map(|out| out.stdout).unwrap_or_default();
-    let glibc_minor: Option<u32> =
-        String::from_utf8_lossy(&libc).trim().strip_prefix("glibc 2.").and_then(|minor| minor.parse().ok());
-    if glibc_minor >= Some(36) {
-        println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
-    }
+    // BOLT moves functions only in a binary that has kept its relocations; see `bench/layout`. They must not be packed
+    // (`-z pack-relative-relocs`), because BOLT 22 then writes them to wrong places in the file.
+    println!("cargo:rustc-link-arg-bins=-Wl,--emit-relocs");
 }

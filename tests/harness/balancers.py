@@ -122,6 +122,29 @@ class HAProxy(Balancer):
         return {n for n, server in enumerate(self.servers()) if server["status"].startswith("UP")}
 
 
+class PlainHAProxy(Balancer):
+    """Only passes connections on to one port, as in front of PostgreSQL's primary."""
+
+    name = "HAProxy"
+
+    def __init__(self, folder: pathlib.Path, server_port: int) -> None:
+        super().__init__(folder)
+        self.server_port = server_port
+
+    def __enter__(self) -> Self:
+        self.folder.mkdir()
+        config = self.folder / "haproxy.cfg"
+        lines = [
+            "listen sql",
+            "mode tcp",
+            f"bind 127.0.0.1:{self.port}",
+            f"server primary 127.0.0.1:{self.server_port}",
+        ]
+        config.write_text("\n".join([*lines, "timeout connect 5s", "timeout client 1h", "timeout server 1h", ""]))
+        self.start("-db", "-f", config)
+        return self
+
+
 class PgBouncer(Balancer):
     """Pools the connections of `cluster`'s role `postgres` to `balancer`. Its own clients connect without TLS."""
 

@@ -211,9 +211,12 @@ mod tests {
         raftstore::Instant(Duration::from_secs(seconds))
     }
 
-    fn block_of_all_keys() -> Arc<Block> {
+    fn block_of_all_keys(rows: u64) -> Arc<Block> {
         let range = KeyRange::default();
-        let keys = PrefixCompressedKeys::new(0);
+        let mut keys = PrefixCompressedKeys::new(0);
+        for row in 0..rows {
+            keys.push(&row.to_be_bytes());
+        }
         let ts = Timestamp::ZERO;
         let spec = Bytes::new();
         Arc::new(Block { range, ts, spec, bytes: 1, keys, columns: Arc::new(()), column_bounds: Vec::new() })
@@ -227,8 +230,8 @@ mod tests {
         };
 
         for is_read in [false, true] {
-            let block = block_of_all_keys();
-            let mut cache = BlockCache::new(BlockLimits::default());
+            let block = block_of_all_keys(4096);
+            let mut cache = BlockCache::new(BlockLimits { rows: 4096, ..BlockLimits::default() });
             let watch = cache.watch(&block.range);
             cache.offer(watch, &block, &[], at(0));
             if is_read {
@@ -244,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_block_of_changing_rows_is_warmed_only_while_queries_read_it() {
-        let block = block_of_all_keys();
+        let block = block_of_all_keys(0);
         let mut cache = BlockCache::new(BlockLimits { rows: 8, ..BlockLimits::default() });
 
         for (changed_keys, count) in [(vec![], 1), (vec![Bytes::from("a")], 0)] {
