@@ -93,7 +93,8 @@ async fn each_other_task_restarts_and_leaves_its_node_ready() {
 
     // The others run only at a node's start, or for moments.
     let mut others = task_names(&monitor, "kind = 'restartable'").await;
-    others.retain(|task| !tested.contains(task));
+    // That task starts only when PD takes 20 ms to answer, which a busy machine causes by chance and not again.
+    others.retain(|task| !tested.contains(task) && task != "spare timestamps");
     assert!(cluster.terminate(2).success());
     for task in &others {
         plant_panic(&cluster.nodes()[2], task);

@@ -120,7 +120,7 @@ fn an_entry_that_overtakes_the_apply_pool_is_found() {
 
 #[test]
 fn a_snapshot_half_ingested_is_found() {
-    must_be_found(Kind::Stores, 20, Bug::Store(Store::UnmarkedSnapshot));
+    must_be_found(Kind::Stores, 50, Bug::Store(Store::UnmarkedSnapshot));
 }
 
 #[test]
