@@ -15,6 +15,7 @@ use std::{
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 use rustix::{fs::FallocateFlags, io::Errno};
 
+use super::zero_fill::{self, ZeroFill};
 use crate::engine::ledger::{SyncLedger, sync_parent_directory};
 
 /// The size of one read and write of [`write_again`].
@@ -40,6 +41,7 @@ pub(super) struct LogFile {
 pub(super) struct LogFileCursor {
     file: Arc<LogFile>,
     offset: u64,
+    zero_fill: ZeroFill,
 }
 
 impl LogFileSystem {
@@ -90,11 +92,11 @@ impl FileSystem for LogFileSystem {
     }
 
     fn new_reader(&self, file: Arc<LogFile>) -> io::Result<LogFileCursor> {
-        Ok(LogFileCursor { file, offset: 0 })
+        Ok(LogFileCursor { file, offset: 0, zero_fill: ZeroFill::default() })
     }
 
     fn new_writer(&self, file: Arc<LogFile>) -> io::Result<LogFileCursor> {
-        Ok(LogFileCursor { file, offset: 0 })
+        Ok(LogFileCursor { file, offset: 0, zero_fill: ZeroFill::default() })
     }
 }
 
@@ -155,8 +157,16 @@ impl Read for LogFileCursor {
 
 impl Write for LogFileCursor {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.file.write_all_at(bytes, self.offset)?;
-        self.offset += bytes.len() as u64;
+        static ZEROS: [u8; zero_fill::STEP_BYTES] = [0; _];
+
+        let records = self.offset..self.offset + bytes.len() as u64;
+        self.file.file.write_all_at(bytes, records.start)?;
+        // Recovery finds zeros behind the records either way, so a failure only costs speed. A sync reports a bad disk.
+        if let Some(zeros) = self.zero_fill.on_written(records.clone()) {
+            _ = self.file.file.write_all_at(&ZEROS[..(zeros.end - zeros.start) as usize], zeros.start);
+        }
+
+        self.offset = records.end;
         self.file.write_end_offset.store(self.offset, Ordering::Release);
         Ok(bytes.len())
     }
@@ -182,14 +192,17 @@ impl WriteExt for LogFileCursor {
     fn truncate(&mut self, offset: usize) -> io::Result<()> {
         self.file.truncate(offset)?;
         self.offset = offset as u64;
+        self.zero_fill = ZeroFill::default();
         Ok(())
     }
 
     fn allocate(&mut self, offset: usize, bytes: usize) -> io::Result<()> {
         match rustix::fs::fallocate(&self.file.file, FallocateFlags::empty(), offset as u64, bytes as u64) {
-            Err(Errno::OPNOTSUPP) => Ok(()),
-            outcome => Ok(outcome?),
+            Ok(()) => self.zero_fill.on_allocated(offset as u64..(offset + bytes) as u64),
+            Err(Errno::OPNOTSUPP) => {}
+            Err(error) => return Err(error.into()),
         }
+        Ok(())
     }
 }
 

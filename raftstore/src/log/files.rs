@@ -57,6 +57,8 @@ impl MessageExt for EntryMessageExt {
 #[derive(Default)]
 struct WriterState {
     sealer: Option<EntrySealer>,
+    /// The last batch, which raft-engine has emptied. It keeps up to 8 MiB of its buffer for the next one.
+    empty_batch: Option<raft_engine::LogBatch>,
     /// The error of a failed sync. The kernel may have dropped the data, so no later write may count as durable.
     sync_failure: Option<LogError>,
 }
@@ -296,7 +298,7 @@ impl FileLog {
         }
         self.seal_entries(&mut writer.sealer, &mut batch).map_err(|error| LogError::Io(error.to_string()))?;
 
-        let mut writes = raft_engine::LogBatch::default();
+        let mut writes = writer.empty_batch.take().unwrap_or_default();
         for (region, change) in &batch.regions {
             add_to_log_batch(*region, change, &mut writes)?;
         }
@@ -309,7 +311,9 @@ impl FileLog {
             }
             writes.put(NO_REGION_ID, FSYNC_DUMMY_RECORD_KEY.to_vec(), Vec::new()).map_err(convert_engine_error)?;
         }
-        writer.catch_fsync_panic(|| self.engine.write(&mut writes, sync))
+        writer.catch_fsync_panic(|| self.engine.write(&mut writes, sync))?;
+        writer.empty_batch = Some(writes);
+        Ok(())
     }
 
     /// Converts an error of a read, and reports it as damage or as a failure of the disk.

@@ -9,6 +9,7 @@ mod file_system;
 pub mod files;
 pub mod memory;
 mod sealed_entry;
+mod zero_fill;
 
 use std::collections::BTreeMap;
 
