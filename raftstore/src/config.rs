@@ -180,6 +180,8 @@ pub enum Planted {
     ApplyOutOfOrder,
     /// Injected bug: a region's entries are applied while a worker of the apply pool has earlier ones.
     OvertakeApplyPool,
+    /// Injected bug: the write-behind buffer drops the deletion of a lock that an earlier flush has stored.
+    ForgetFlushedLock,
     /// Injected bug: requests are served and proposals applied although their region epoch is outdated.
     StaleEpoch,
     /// Injected bug: the replica of a newly split region sends messages before the split is durable. After a crash the

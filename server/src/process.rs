@@ -40,7 +40,7 @@ use platform::{
     },
 };
 use proto::StoreId;
-use raftstore::StoreConfig;
+use raftstore::{StoreConfig, engine::write_behind::WriteBehindEngine};
 use session::SqlNode;
 use sql_port::{ListenerConfig, Phase, SqlListener};
 use table::spill::SpillSpace;
@@ -196,7 +196,7 @@ impl Server {
         let version = node_version(&settings, &data_dir)?;
         let protection = Protection::new(&settings, tls.clone(), version.clone())?;
         let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone()));
-        let engine = storage.engine.clone();
+        let engine = Arc::new(WriteBehindEngine::new(storage.engine.clone()));
         let log = storage.log.clone();
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let disk = disk_probe(settings.data_dir.clone()).context("asking how much room the disk has")?;

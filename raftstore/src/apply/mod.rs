@@ -12,7 +12,6 @@
 //! - `region_change`: entries that split the region or change its peers.
 //! - `ingest`: entries with sorted files.
 //! - `runs`: records that stand for many locks.
-//! - `transient_locks`: locks that end in the batch that writes them.
 //! - `mark`: entries at which all replicas are compared.
 //! - `merge`: entries by which two regions become one.
 //! - `destroy`: the removal of a replica that is no longer a member.
@@ -26,7 +25,6 @@ mod pool;
 mod region_change;
 mod router;
 mod runs;
-mod transient_locks;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -99,14 +97,9 @@ impl Applier {
     pub fn run(&self, tasks: Vec<ApplyTask>) -> Result<Vec<ApplyResult>, EngineError> {
         let mut round = ApplyBatch::new(self);
         let results = tasks.into_iter().map(|task| round.apply_task(task)).collect::<Result<Vec<_>, _>>()?;
-        let mut ops = round.pending_ops;
-        // A lock that cannot be read may be there.
-        let had_lock =
-            |key: &[u8]| round.base_snapshot.get_or_init(|| self.engine.snapshot()).get(Cf::Lock, key) != Ok(None);
-        transient_locks::remove_transient_locks(&mut ops, had_lock);
         let hash_tasks = round.consistency_hash_tasks;
 
-        let mut batch = WriteBatch { ops };
+        let mut batch = WriteBatch { ops: round.pending_ops };
         // A bug that only tests inject: metadata and data are written separately, so a crash can keep just one of them.
         if self.has_torn_apply_bug {
             let is_state = |op: &WriteOp| matches!(op, WriteOp::Put(Cf::Meta, ..));

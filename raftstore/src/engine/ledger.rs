@@ -96,7 +96,8 @@ struct LedgerContents {
 
 impl LedgerContents {
     fn encode(&self) -> String {
-        let mut text = format!("state-syncs {}\n", self.last_engine_sync_number);
+        let mut text = String::with_capacity(SECTOR_BYTES);
+        writeln!(text, "state-syncs {}", self.last_engine_sync_number).expect("a string grows");
         for (name, (bytes, crc32c)) in &self.synced_prefixes_by_path {
             writeln!(text, "{name} {bytes} {crc32c:08x}").expect("a string grows");
         }

@@ -12,6 +12,7 @@ mod observer;
 mod parts;
 pub mod rocks;
 pub mod run;
+pub mod write_behind;
 
 use std::sync::Arc;
 

@@ -5,3 +5,4 @@ mod encryption;
 mod hostile;
 mod many_regions;
 mod threads;
+mod write_behind;

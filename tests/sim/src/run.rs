@@ -23,7 +23,7 @@ use crate::{
     cluster::{
         Cluster, Settings, SystemUnderTest,
         damage::{self, FileDamage},
-        nodes::{HASTY_GC, KvOnly, Nodes},
+        nodes::{BufferedKv, HASTY_GC, KvOnly, Nodes},
         planned_stops,
         read_errors::PassingReadErrors,
         stores::Stores,
@@ -188,6 +188,8 @@ pub enum Kind {
     Maintenance,
     /// [`Kind::Maintenance`] on five nodes, between which PD moves the voters.
     MaintenanceOfFive,
+    /// The bank workload ([`Kind::Bank`]) on nodes with write-behind buffers, as in production.
+    BufferedBank,
 }
 
 /// All kinds of runs in this build.
@@ -256,6 +258,7 @@ pub const KINDS: &[Kind] = &[
     Kind::Branch,
     Kind::Maintenance,
     Kind::MaintenanceOfFive,
+    Kind::BufferedBank,
 ];
 
 impl Kind {
@@ -267,7 +270,7 @@ impl Kind {
                 ([faults::USUAL, faults::DEAD_DISKS, &[Fault::RebootAll, Fault::MachinePause]].concat(), TORMENT)
             }
             Kind::PublicKv | Kind::Feed => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
-            Kind::Bank | Kind::RowLock | Kind::Sequence => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Bank | Kind::BufferedBank | Kind::RowLock | Kind::Sequence => (faults::USUAL.to_vec(), TORMENT),
             Kind::ReadLease => ([faults::USUAL, &[Fault::MachinePause; 2]].concat(), TORMENT),
             Kind::FollowerRead | Kind::LargeTxn | Kind::ColumnBlocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
@@ -372,6 +375,10 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         Kind::Register => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Register::default())),
         Kind::ReadLease => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Register::read_mostly())),
         Kind::Bank => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Bank::default())),
+        Kind::BufferedBank => {
+            let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), BufferedKv);
+            run_scenario(kind, world.clone(), nodes, Arc::new(Bank::default()))
+        }
         Kind::LargeTxn => {
             let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), SpillingApplication);
             run_scenario(kind, world.clone(), nodes, Arc::new(Bank::default()))

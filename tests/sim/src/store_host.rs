@@ -58,6 +58,8 @@ pub struct StoreDrivers {
     pub world: World,
     /// The simulated machine, with the store's clock, disk and storage engines.
     pub machine: Machine,
+    /// The machine's state engine, or a buffer in front of it.
+    pub engine: Arc<dyn Engine>,
     /// The Raft transport to other stores.
     pub transport: Arc<dyn Transport>,
     /// Checks the Raft invariants across all stores, such as one leader per term.
@@ -108,7 +110,7 @@ pub struct StoreHost {
 impl StoreHost {
     /// Starts running the store's state machine `core`, until its node crashes.
     pub fn start(core: StoreCore, handle: StoreHandle, drivers: StoreDrivers) -> Arc<StoreHost> {
-        let applier = Applier::new(Arc::new(drivers.machine.engine.clone()), core.config());
+        let applier = Applier::new(drivers.engine.clone(), core.config());
         let silence = core.config().election_timeout() * SILENT_ELECTIONS;
         let rng = drivers.rng.clone();
         let state = HostState {
@@ -127,7 +129,7 @@ impl StoreHost {
             rng,
         };
 
-        let engine = Arc::new(drivers.machine.engine.clone());
+        let engine = drivers.engine.clone();
         let log = drivers.machine.log.clone();
         let snapshots = SnapshotDriver::new(engine, log, drivers.transport.clone(), handle.clone());
         let host = Arc::new(StoreHost {
@@ -276,7 +278,7 @@ impl StoreHost {
         if effects.maintenance {
             let time = self.drivers.machine.disk.sync_time();
             self.schedule(time, "upkeep", 0, |host| {
-                host.drivers.machine.engine.sync().expect("memory does not fail");
+                host.drivers.engine.sync().expect("memory does not fail");
                 host.drivers.machine.log.purge().expect("memory does not fail");
                 host.handle.complete(Event::MaintenanceDone);
             });

@@ -141,6 +141,17 @@ impl RunTracker {
         take(index.clone())
     }
 
+    /// Returns whether one of `ops` writes a run, or overwrites or deletes the key of one.
+    pub(crate) fn is_changed_by(&self, ops: &[WriteOp]) -> bool {
+        let index = self.0.read();
+        ops.iter().any(|op| match op {
+            WriteOp::Put(Cf::Lock, key, _) | WriteOp::Delete(Cf::Lock, key) => {
+                index.first_key_of_run(key).is_some() || Run::written_by(op).is_some()
+            }
+            _ => false,
+        })
+    }
+
     pub(crate) fn index_runs_before_write(&self, ops: &[WriteOp]) {
         for run in ops.iter().filter_map(Run::written_by) {
             let mut index = self.0.write();

@@ -85,7 +85,10 @@ pub const BUGS: &[Bug] = &[
     Bug::Store(raftstore::Planted::TornApply),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::ApplyOutOfOrder),
+    #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::OvertakeApplyPool),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Store(raftstore::Planted::ForgetFlushedLock),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::CutLogVotes),
     #[cfg(feature = "planted-bugs")]

@@ -20,7 +20,11 @@ use proto::{
         VerifyRequest, VerifyResponse, kv_request::Body as Asked, kv_response::Body as Answered,
     },
 };
-use raftstore::{StoreConfig, StoreCore, StoreHandle, Transport, snapshot::OutgoingSnapshot};
+use raftstore::{
+    StoreConfig, StoreCore, StoreHandle, Transport,
+    engine::{Engine, write_behind::WriteBehindEngine},
+    snapshot::OutgoingSnapshot,
+};
 use rand::RngExt;
 
 use super::{
@@ -41,6 +45,8 @@ use crate::{
 const USER_REGIONS: u32 = 3;
 /// The number of keys from which a write uses run locks.
 const RUN_KEYS: usize = 4;
+/// The capacity of a write-behind buffer, so that many locks end in a later buffer than they began in.
+const BUFFERED_CHANGES: usize = 24;
 /// GC rules that collect old versions within a second or two, so that readers race with GC.
 pub const HASTY_GC: node::GcRules = node::GcRules {
     retention_ms: 200,
@@ -63,6 +69,10 @@ pub trait Application: Send + Sync + 'static {
     }
     /// Whether the kv client keeps its configured threshold for run locks, which no workload would reach.
     fn keeps_run_keys(&self) -> bool {
+        false
+    }
+    /// Whether the state engines get a write-behind buffer. It hides recent writes from faults that act on the disk.
+    fn buffers_writes(&self) -> bool {
         false
     }
     /// The zone that a node is labelled with.
@@ -95,6 +105,21 @@ impl Application for KvOnly {
 
     fn move_in(&self, floor: StartedNode) -> BoxFuture<'static, Result<kv::Client, String>> {
         Box::pin(async move { Ok(floor.node.client()) })
+    }
+}
+
+/// Like [`KvOnly`], with a write-behind buffer in front of each state engine.
+pub struct BufferedKv;
+
+impl Application for BufferedKv {
+    type Client = kv::Client;
+
+    fn buffers_writes(&self) -> bool {
+        true
+    }
+
+    fn move_in(&self, floor: StartedNode) -> BoxFuture<'static, Result<kv::Client, String>> {
+        KvOnly.move_in(floor)
     }
 }
 
@@ -189,11 +214,17 @@ impl<T: Application> Nodes<T> {
         let world = cluster.world.clone();
         let weak = Arc::downgrade(cluster);
         let disk = machine.disk.clone();
-        let runner = SimStoreRunner { world: world.clone(), raft_checker: cluster.raft_checker.clone(), seed, machine };
+        let mut engine: Arc<dyn Engine> = Arc::new(machine.engine.clone());
+        if cluster.software.application.buffers_writes() {
+            let bug = cluster.settings.bug.store_bug();
+            engine = Arc::new(WriteBehindEngine::with_capacity(engine, BUFFERED_CHANGES, bug));
+        }
+        let raft_checker = cluster.raft_checker.clone();
+        let runner = SimStoreRunner { world: world.clone(), raft_checker, seed, machine, engine };
 
         let rpc = Arc::new(SimRpc { from, owner, cluster: weak.clone() });
         Drivers {
-            engine: Arc::new(runner.machine.engine.clone()),
+            engine: runner.engine.clone(),
             log: runner.machine.log.clone(),
             links: cluster.software.uses_relays.then(|| LinkMonitor::new(rpc.clone(), Arc::new(clock.clone()))),
             rpc,
@@ -296,6 +327,7 @@ struct SimStoreRunner {
     raft_checker: Arc<RaftInvariantChecker>,
     seed: u64,
     machine: Machine,
+    engine: Arc<dyn Engine>,
 }
 
 impl StoreRunner for SimStoreRunner {
@@ -303,6 +335,7 @@ impl StoreRunner for SimStoreRunner {
         let drivers = StoreDrivers {
             world: self.world.clone(),
             machine: self.machine.clone(),
+            engine: self.engine.clone(),
             transport,
             raft_checker: self.raft_checker.clone(),
             rng: rand::SeedableRng::seed_from_u64(self.seed),

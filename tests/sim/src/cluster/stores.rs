@@ -100,11 +100,11 @@ impl SystemUnderTest for Stores {
             .expect("the first regions are written");
         let clock = Arc::new(machine.clock.clone());
         let (core, handle) =
-            StoreCore::open(config, engine, machine.log.clone(), clock).expect("a store opens what it left");
+            StoreCore::open(config, engine.clone(), machine.log.clone(), clock).expect("a store opens what it left");
         let transport = Arc::new(SimTransport { from: node, cluster: Arc::downgrade(cluster) });
         let world = cluster.world.clone();
         let raft_checker = cluster.raft_checker.clone();
-        StoreHost::start(core, handle, StoreDrivers { world, machine, transport, raft_checker, rng })
+        StoreHost::start(core, handle, StoreDrivers { world, machine, engine, transport, raft_checker, rng })
     }
 
     fn serve(

@@ -119,6 +119,11 @@ fn an_entry_that_overtakes_the_apply_pool_is_found() {
 }
 
 #[test]
+fn a_lock_that_outlives_its_buffered_deletion_is_found() {
+    must_be_found(Kind::BufferedBank, 5, Bug::Store(Store::ForgetFlushedLock));
+}
+
+#[test]
 fn a_snapshot_half_ingested_is_found() {
     must_be_found(Kind::Stores, 50, Bug::Store(Store::UnmarkedSnapshot));
 }

@@ -172,6 +172,11 @@ fn money_is_neither_made_nor_lost() {
 }
 
 #[test]
+fn write_behind_buffers_lose_no_money() {
+    suite(Kind::BufferedBank, &["transfers", "locks of async commits", "locks resolved", "versions collected"]);
+}
+
+#[test]
 fn a_connected_majority_commits_while_links_fail() {
     let required = [
         "links cut one way for long",
