@@ -35,9 +35,10 @@ use tokio::sync::Semaphore;
 pub const DEFAULT_WEIGHT: u32 = 100;
 
 /// At least one in this many polls of a task is measured, on average.
-const MAX_STRIDE: u32 = 16;
-/// A task's polls are measured about once per this much of their CPU time. A measurement takes about 0.5 µs.
-const SAMPLE_INTERVAL: Duration = Duration::from_micros(200);
+const MAX_STRIDE: u32 = 32;
+/// A task's polls are measured about once per this much of their CPU time. A measurement takes two system calls, and
+/// in a busy virtual machine up to 4 µs.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(1);
 /// The least time between two readings of a dedicated thread's CPU clock.
 const DEDICATED_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -385,12 +386,22 @@ pub fn with_current<T>(read: impl FnOnce(&CpuAccount) -> T) -> Option<T> {
     THREAD.with_borrow(|thread| thread.account.as_ref().map(|account| read(&account.group)))
 }
 
-/// Runs `serve`, the whole life of a new thread that works for one session, and charges that session's group for it.
+/// Runs `serve`, the whole life of a new thread that works for one session at a time, and charges that session's group.
 pub fn on_dedicated_thread(serve: impl FnOnce()) {
     let reading = DedicatedReading { account: None, thread_time: Duration::ZERO, read_at: Instant::default() };
     THREAD.with_borrow_mut(|thread| thread.dedicated = Some(reading));
     serve();
-    THREAD.with_borrow_mut(|thread| thread.charge_dedicated(Duration::ZERO));
+    end_dedicated_work();
+}
+
+/// Charges a dedicated thread's remaining CPU time to its session. What follows counts for the next one.
+pub fn end_dedicated_work() {
+    THREAD.with_borrow_mut(|thread| {
+        thread.charge_dedicated(Duration::ZERO);
+        if let Some(reading) = &mut thread.dedicated {
+            reading.account = None;
+        }
+    });
 }
 
 /// Brings the account of a dedicated thread up to date. Its polls may last for hours, so it calls this when it pauses.

@@ -1,6 +1,6 @@
 //! A session's cache of what it has analysed in the bodies of functions.
 //!
-//! Each session has its own thread, so the cache is thread-local. It has one entry, a [`AnalysisContext`], for each
+//! A thread that has run a function serves no other session, so the cache is thread-local. It has one entry, a [`AnalysisContext`], for each
 //! recent combination of catalog version, user and search path.
 
 use std::{

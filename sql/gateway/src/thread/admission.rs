@@ -17,7 +17,10 @@ use futures::channel::oneshot;
 use kv::{Clock, Instant, resource_group};
 use parking_lot::Mutex;
 
-use super::run_queue::{GroupQuota, MAX_HOLD, Priority, RunQueue, SLICE, SchedTimes};
+use super::{
+    pool::ThreadPool,
+    run_queue::{GroupQuota, MAX_HOLD, Priority, RunQueue, SLICE, SchedTimes},
+};
 
 /// How often a thread that waits for a CPU slot wakes up to reclaim slots that others have held for too long.
 const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
@@ -46,6 +49,7 @@ pub struct Admission {
     clock: Arc<dyn Clock>,
     threads: ThreadControl,
     queue: Mutex<RunQueue<oneshot::Sender<CpuSlot>>>,
+    pub(super) pool: ThreadPool,
 }
 
 /// A CPU slot: a session thread's permission to compute, until it is dropped.
@@ -58,7 +62,7 @@ impl Admission {
     /// Creates admission control for all cores that the process may use.
     pub fn new(clock: Arc<dyn Clock>, threads: ThreadControl) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Admission { clock, threads, queue: Mutex::new(RunQueue::new(cores)) }
+        Admission { clock, threads, queue: Mutex::new(RunQueue::new(cores)), pool: ThreadPool::for_cores(cores) }
     }
 
     /// Waits for a CPU slot, which permits the thread to compute.
@@ -216,16 +220,23 @@ pub(crate) async fn next_slice() {
     end_slice();
     let next = with_usage(|usage| (usage.admission, usage.next_priority(), std::mem::take(&mut usage.throttle_pause)));
     if let Some((admission, priority, pause)) = next {
-        let quota = resource_group::with_current(|account| GroupQuota {
-            share: account.share(),
-            max_long: account.max_threads(),
-        });
-        let slot = admission.acquire(quota.unwrap_or_default(), priority).await;
+        let slot = admission.acquire(current_quota(), priority).await;
         if !pause.is_zero() {
             admission.clock.sleep(pause).await;
         }
         assign_slot(slot);
     }
+}
+
+/// Returns the quota of the calling task's resource group.
+pub(super) fn current_quota() -> GroupQuota {
+    resource_group::with_current(|account| GroupQuota { share: account.share(), max_long: account.max_threads() })
+        .unwrap_or_default()
+}
+
+/// Returns whether the calling thread's node has so many busy sessions that they should share threads.
+pub(super) fn is_crowded() -> bool {
+    with_usage(|usage| usage.admission.pool.is_crowded()) == Some(true)
 }
 
 /// Returns whether the thread has yet to get its first CPU slot since the session last sent ReadyForQuery.

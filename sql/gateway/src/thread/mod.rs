@@ -5,12 +5,16 @@
 //!   thread                                                └─► polls, may block ┘ once the thread is no longer needed
 //! ```
 //!
-//! The whole future moves to the thread, so consecutive statements need no thread switch. Each thread serves one
-//! session; there is no pool that waiting sessions could exhaust. Without a tokio runtime, as in the simulator, the
-//! task and the thread run in lockstep: only one of them runs at a time.
+//! The whole future moves to the thread, so consecutive statements need no thread switch. Sessions that wait cannot
+//! exhaust the threads, because each that needs one gets one. Without a tokio runtime, as in the simulator, the task
+//! and the thread run in lockstep: only one of them runs at a time.
+//!
+//! On a crowded node a thread serves one session after another (`pool`). So whoever keeps a session's objects in a
+//! thread-local variable must call [`keep_private`].
 
 mod admission;
 mod guard;
+mod pool;
 mod run_queue;
 pub mod running;
 mod waiter;
@@ -39,15 +43,16 @@ use self::{
 pub use self::admission::{Admission, ThreadControl, end_slice};
 pub(crate) use self::admission::{is_slice_over, next_slice};
 pub use self::waiter::is_dedicated;
-pub use self::waiter::{block_on, is_abandoned, note_ready_for_query};
+pub use self::waiter::{block_on, is_abandoned, keep_private, note_ready_for_query, pin_session};
 
 /// The state of the handshake by which a session's future asks to be moved from its async task to a dedicated thread.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 enum ThreadHandoff {
     /// No [`SessionThread`] is polling the future, so no dedicated thread is available.
     Absent,
     Open,
-    Accepted,
+    /// The future asks for a thread, on behalf of this resource group.
+    Accepted(GroupQuota),
     /// The system has refused a new thread.
     Failed,
 }
@@ -86,15 +91,16 @@ impl SessionThread {
         self.sequential_round_trips
     }
 
-    /// Takes the session's existing thread, or starts a new one. Returns `None` if the OS cannot start a thread.
-    async fn take_worker(&mut self, predecessors: u32) -> Option<Worker> {
-        let slot = match (&self.worker, self.admission) {
+    /// Takes the session's existing thread, or another one. Returns `None` if the OS cannot start a thread.
+    async fn take_worker(&mut self, quota: GroupQuota, predecessors: u32) -> Option<Worker> {
+        let (slot, worker) = match (&self.worker, self.admission) {
             (Some(_), _) => return self.worker.take(),
             // Wait for a CPU slot first, so that a burst of new threads cannot starve the runtime's other tasks.
-            (None, Some(admission)) => Some(admission.acquire(GroupQuota::default(), Priority::Start).await),
-            (None, None) => None,
+            (None, Some(admission)) => (Some(admission.acquire(quota, Priority::Start).await), admission.pool.take()?),
+            (None, None) => (None, Worker::start(self.is_lockstep)?),
         };
-        Worker::start(slot, self.is_lockstep, predecessors)
+        worker.assign(slot, predecessors);
+        Some(worker)
     }
 
     /// Waits for a CPU slot and starts a thread, as a new session's first statement would. Fails with 53000 if no
@@ -121,18 +127,16 @@ impl SessionThread {
             let mut offer = ThreadHandoff::Open;
             let mut ended_threads = 0_u32;
             loop {
-                let needs_thread = poll_fn(|context| {
+                let thread_request = poll_fn(|context| {
                     let outer = OFFER.replace(std::mem::replace(&mut offer, ThreadHandoff::Open));
                     match (job.poll_unpin(context), OFFER.replace(outer)) {
-                        (Poll::Pending, ThreadHandoff::Accepted) => Poll::Ready(true),
-                        (polled, _) => polled.map(|()| false),
+                        (Poll::Pending, ThreadHandoff::Accepted(quota)) => Poll::Ready(Some(quota)),
+                        (polled, _) => polled.map(|()| None),
                     }
                 });
-                if !needs_thread.await {
-                    break;
-                }
+                let Some(quota) = thread_request.await else { break };
 
-                let Some(worker) = self.take_worker(ended_threads).await else {
+                let Some(worker) = self.take_worker(quota, ended_threads).await else {
                     offer = ThreadHandoff::Failed;
                     continue;
                 };
@@ -142,6 +146,9 @@ impl SessionThread {
                 };
                 job = returned;
                 ended_threads = ended_threads.saturating_add(1);
+                if let Some(admission) = self.admission {
+                    admission.pool.give_back(worker);
+                }
             }
 
             let result = output.await.expect("a finished job has sent its output");
@@ -187,8 +194,8 @@ fn move_to_thread() -> impl Future<Output = SqlResult<()>> {
         ThreadHandoff::Failed => {
             Poll::Ready(Err(SqlError::new(SqlState("53000"), "could not start a thread for the session")))
         }
-        ThreadHandoff::Open | ThreadHandoff::Accepted => {
-            OFFER.set(ThreadHandoff::Accepted);
+        ThreadHandoff::Open | ThreadHandoff::Accepted(_) => {
+            OFFER.set(ThreadHandoff::Accepted(admission::current_quota()));
             // Wake this future, because some combinators poll only the futures that were woken.
             context.waker().wake_by_ref();
             Poll::Pending

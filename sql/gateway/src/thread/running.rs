@@ -124,13 +124,13 @@ fn check(bytes: usize) -> SqlResult<()> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use catalog::error::SqlState;
     use futures::{executor::block_on, future::BoxFuture};
 
     use super::*;
 
-    struct StoppedClock;
+    pub struct StoppedClock;
 
     impl kv::MonotonicClock for StoppedClock {
         fn now(&self) -> Instant {

@@ -5,7 +5,7 @@ use std::{
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst},
     },
     task::{Context, Poll, Wake, Waker},
     time::Duration,
@@ -16,7 +16,7 @@ use futures::{future::BoxFuture, task::AtomicWaker};
 use memory::{MemoryPressure, thread_bytes};
 use parking_lot::{Condvar, Mutex};
 
-use super::admission::{end_slice, reset_usage};
+use super::admission::{CpuSlot, assign_slot, end_slice, is_crowded, reset_usage};
 
 /// A session's dedicated thread ends after this many ReadyForQuery messages in a row without being needed. By then, the
 /// savings of running on the async task outweigh the cost of starting a thread again.
@@ -24,6 +24,8 @@ const MAX_UNUSED_ROUNDS: u32 = 16;
 /// Replaces `MAX_UNUSED_ROUNDS` for a thread that has cached compiled user functions. Such a thread is kept longer,
 /// because a new one would have to compile them again.
 const MAX_UNUSED_ROUNDS_WITH_FUNCTIONS: u32 = 1000;
+/// The count of unused rounds of a thread that its session leaves to others.
+const LEFT_TO_OTHERS: u32 = u32::MAX;
 /// The initial idle timeout of a session's dedicated thread. Ending an idle thread frees its stack and allocator
 /// caches, about 100 KiB.
 const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(20);
@@ -47,6 +49,10 @@ thread_local! {
     /// The baseline for measuring the thread's memory growth, in bytes: its lowest memory use between statements since
     /// its cache of compiled functions was last cleared.
     static LEAST_BYTES: Cell<i64> = const { Cell::new(0) };
+    /// See [`keep_private`].
+    static IS_PRIVATE: Cell<bool> = const { Cell::new(false) };
+    /// See [`pin_session`].
+    static IS_PINNED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The state of a future that a session's async task has handed to its thread.
@@ -69,7 +75,11 @@ pub(super) struct ThreadChannel {
     /// Whether the session's async task blocks while its thread runs. This makes simulator runs deterministic.
     pub is_lockstep: bool,
     /// How many threads the session has had before this one.
-    pub predecessors: u32,
+    pub predecessors: AtomicU32,
+    /// The CPU slot with which the next job begins.
+    pub first_slot: Mutex<Option<CpuSlot>>,
+    /// Whether the last job has left the thread to other sessions.
+    pub is_reusable: AtomicBool,
     pub stage: Mutex<JobState>,
     pub changed: Condvar,
     pub task: AtomicWaker,
@@ -104,8 +114,14 @@ impl ThreadChannel {
         CURRENT.with(|current| {
             let (_, waker) = current.get_or_init(|| (Arc::clone(self), Waker::from(Arc::clone(self))));
             while let Some(job) = self.next_job() {
+                let first_slot = self.first_slot.lock().take();
+                if let Some(slot) = first_slot {
+                    assign_slot(slot);
+                }
+
                 let unfinished = self.run_job(job, waker).filter(|_| !self.is_abandoned.load(SeqCst));
                 end_slice();
+                self.is_reusable.store(unfinished.is_some() && try_forget_session(), SeqCst);
                 *self.stage.lock() = JobState::Ended(unfinished);
                 if self.is_lockstep { self.notify() } else { self.task.wake() }
             }
@@ -138,7 +154,7 @@ impl ThreadChannel {
 
     /// Blocks until the wake-up count differs from `wakeups`. Returns `false` if the thread has been idle for too long.
     fn await_wakeup(&self, wakeups: u64) -> bool {
-        let idle_timeout = FIRST_IDLE_TIMEOUT * (1 << self.predecessors.min(MAX_DOUBLINGS));
+        let idle_timeout = FIRST_IDLE_TIMEOUT * (1 << self.predecessors.load(SeqCst).min(MAX_DOUBLINGS));
         if self.park(wakeups, (UNUSED_ROUNDS.get() > 0).then_some(idle_timeout)) {
             return true;
         }
@@ -151,10 +167,7 @@ impl ThreadChannel {
     /// Blocks until the wake-up count differs from `wakeups`. Returns `false` on a timeout.
     fn park(&self, wakeups: u64, timeout: Option<Duration>) -> bool {
         end_slice();
-        // No allocator counts a stack, and a thread may wait for as long as its client likes.
-        if let Some(meter) = memory::meter() {
-            meter.release_unused_stack();
-        }
+        release_unused_stack();
 
         let is_woken = || self.wakeups.load(SeqCst) != wakeups;
         if self.is_lockstep && is_woken() {
@@ -225,6 +238,44 @@ pub(super) fn release_thread() {
     UNUSED_ROUNDS.set(MAX_UNUSED_ROUNDS_WITH_FUNCTIONS);
 }
 
+/// Notes that the calling thread keeps objects of its session in a thread-local variable, so that no other session ever
+/// gets it. A call of a user's function has the same effect.
+pub fn keep_private() {
+    IS_PRIVATE.set(true);
+}
+
+/// Keeps the session on the calling thread for as long as it lives, also while it is idle. That is for state in a
+/// thread-local variable which, unlike a cache, cannot be built again.
+pub fn pin_session() {
+    keep_private();
+    IS_PINNED.set(true);
+}
+
+fn is_private() -> bool {
+    IS_PRIVATE.get() || pg::user_function_calls() > 0
+}
+
+/// Prepares the calling thread for another session, if its own has left it to others. Returns whether it has.
+fn try_forget_session() -> bool {
+    if UNUSED_ROUNDS.get() != LEFT_TO_OTHERS || is_private() {
+        return false;
+    }
+
+    UNUSED_ROUNDS.set(0);
+    // A function may have been analysed without a call.
+    pg::clear_function_cache();
+    kv::resource_group::end_dedicated_work();
+    release_unused_stack();
+    true
+}
+
+/// Called before a wait that may last for as long as clients like, because no allocator counts a stack.
+fn release_unused_stack() {
+    if let Some(meter) = memory::meter() {
+        meter.release_unused_stack();
+    }
+}
+
 /// Records a ReadyForQuery: no statement runs, so the session may leave its thread.
 pub fn note_ready_for_query() {
     reset_usage();
@@ -235,5 +286,10 @@ pub fn note_ready_for_query() {
         }
         LEAST_BYTES.set(if is_bloated { thread_bytes() } else { thread_bytes().min(LEAST_BYTES.get()) });
     }
-    UNUSED_ROUNDS.set(UNUSED_ROUNDS.get().saturating_add(1));
+
+    if IS_PINNED.get() {
+        return;
+    }
+    let is_wanted_by_others = is_crowded() && !is_private();
+    UNUSED_ROUNDS.set(if is_wanted_by_others { LEFT_TO_OTHERS } else { UNUSED_ROUNDS.get().saturating_add(1) });
 }

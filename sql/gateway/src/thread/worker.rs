@@ -8,10 +8,11 @@ use std::{
 };
 
 use pg::stack::THREAD_STACK_BYTES;
-use tokio::runtime::Handle;
+use tokio::runtime::{self, Handle};
 
 use super::{
     admission::{self, CpuSlot},
+    pool::TakenThread,
     waiter::{Job, JobState, ThreadChannel},
 };
 
@@ -19,22 +20,22 @@ use super::{
 pub(super) struct Worker {
     waiter: Arc<ThreadChannel>,
     thread: Option<JoinHandle<()>>,
+    runtime_id: Option<runtime::Id>,
+    pub taken: Option<TakenThread>,
 }
 
 impl Worker {
-    /// Starts a dedicated thread for a session. Returns `None` if the OS cannot start a thread.
-    pub fn start(slot: Option<CpuSlot>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
+    /// Starts a thread for sessions. Returns `None` if the OS cannot start a thread.
+    pub fn start(is_lockstep: bool) -> Option<Self> {
         let runtime = Handle::try_current().ok();
+        let runtime_id = runtime.as_ref().map(Handle::id);
         let is_lockstep = is_lockstep || runtime.is_none();
-        let waiter = Arc::new(ThreadChannel { is_lockstep, predecessors, ..ThreadChannel::default() });
+        let waiter = Arc::new(ThreadChannel { is_lockstep, ..ThreadChannel::default() });
 
         let shared = Arc::clone(&waiter);
         let subscriber = tracing::dispatcher::get_default(Clone::clone);
         let thread = Builder::new().name("session".to_owned()).stack_size(THREAD_STACK_BYTES).spawn(move || {
             let _runtime = runtime.as_ref().map(Handle::enter);
-            if let Some(slot) = slot {
-                admission::assign_slot(slot);
-            }
             kv::resource_group::on_dedicated_thread(|| {
                 tracing::dispatcher::with_default(&subscriber, || shared.serve())
             });
@@ -42,7 +43,23 @@ impl Worker {
         });
 
         let thread = thread.inspect_err(|error| tracing::warn!(%error, "a session's thread could not be started"));
-        Some(Worker { waiter, thread: Some(thread.ok()?) })
+        Some(Worker { waiter, thread: Some(thread.ok()?), runtime_id, taken: None })
+    }
+
+    /// Gives the idle thread to a session that has had `predecessors` threads. Its next job begins with `slot`.
+    pub fn assign(&self, slot: Option<CpuSlot>, predecessors: u32) {
+        *self.waiter.first_slot.lock() = slot;
+        self.waiter.predecessors.store(predecessors, SeqCst);
+    }
+
+    /// Returns whether the thread's timers and tasks belong to the caller's runtime.
+    pub fn is_of_current_runtime(&self) -> bool {
+        self.runtime_id == Handle::try_current().ok().map(|runtime| runtime.id())
+    }
+
+    /// Returns whether the last job has left the thread to other sessions.
+    pub fn is_reusable(&self) -> bool {
+        self.waiter.is_reusable.load(SeqCst)
     }
 
     /// Runs the future `job` on the dedicated thread. Returns the unfinished future if it stops needing the thread, and

@@ -10,6 +10,8 @@ const PURE: &[&str] = &[
     "isolation_checker/src/",
     "raftstore/src/apply/cost.rs",
     "raftstore/src/apply/router.rs",
+    "raftstore/src/engine/write_behind/buffer.rs",
+    "raftstore/src/log/zero_fill.rs",
     "raftstore/src/region/",
     "raftstore/src/store/",
     "raftstore/src/debt.rs",
@@ -235,6 +237,25 @@ fn only_drivers_touch_the_world() {
         }
     }
     none("calls outside drivers", findings);
+}
+
+/// The files that may have thread-local variables, among those that run only on the threads of sessions. Each keeps
+/// nothing of a session between statements, or sees to it that its thread serves no other (`gateway::thread::pool`).
+const WITH_THREAD_LOCALS: [&str; 5] = [
+    "sql/executor/src/routine/cache.rs",
+    "sql/executor/src/routine/plpgsql/compiled.rs",
+    "sql/plpgsql/src/interpret/stack.rs",
+    "sql/session/src/session/host/nested_reads.rs",
+    "sql/session/src/session/host/write_host.rs",
+];
+
+#[test]
+fn no_thread_carries_one_session_into_another() {
+    let crates = ["analyzer", "planner", "executor", "plpgsql", "session", "table", "ddl", "system"];
+    let mut files = source::rust_files();
+    files.retain(|file| crates.iter().any(|name| file.path.starts_with(&format!("sql/{name}/src/"))));
+    files.retain(|file| file.code().contains("thread_local!") && !WITH_THREAD_LOCALS.contains(&file.path.as_str()));
+    none("thread-local variables", files.into_iter().map(|file| file.path).collect());
 }
 
 /// Returns the 1-based numbers of the lines that contain `word`, other than as the tail of a longer identifier.

@@ -228,6 +228,7 @@ fn prepare_fk_action(
 
         let statement = analyze(&session_snapshot)?.into_single()?;
         let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
+        gateway::thread::keep_private();
         CACHED_FK_ACTIONS.with_borrow_mut(|actions| {
             actions.retain(|cached| !is_same_action(cached));
             actions.truncate(MAX_CACHED_FK_ACTIONS - 1);

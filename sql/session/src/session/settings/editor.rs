@@ -217,6 +217,8 @@ impl SettingsEditor<'_> {
     /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.
     pub(crate) fn set_random_seed(&mut self, seed: f64) -> SqlResult<()> {
         pg::Builtin::seed_random(seed)?;
+        // The generator belongs to the thread.
+        gateway::thread::pin_session();
         self.settings.is_seeded = true;
         self.statement.note_irreversible_effect();
         Ok(())
