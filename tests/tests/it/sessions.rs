@@ -8,7 +8,10 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use tests::{cluster::Cluster, wait};
+use tests::{
+    cluster::{Cluster, connect, refusal, rows},
+    wait,
+};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio_postgres::{AsyncMessage, Client, NoTls, error::SqlState};
 
@@ -442,4 +445,38 @@ async fn a_parameter_may_have_a_type_that_its_statement_does_not_name() {
     let named = client.prepare(r#"SELECT $1::"a Pair""#).await.unwrap();
     let declared = client.prepare_typed("SELECT ($1).y", named.params()).await.unwrap();
     assert_eq!(declared.columns()[0].type_().name(), "text");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_stays_with_its_role_when_another_takes_the_name() {
+    let cluster = Cluster::start_ready(1).await;
+    let admin = named(&cluster, 0, "admin").await;
+    let as_clerk = cluster.nodes()[0].connection().replace("user=postgres", "user=clerk");
+    admin.batch_execute("CREATE ROLE clerk LOGIN SUPERUSER").await.unwrap();
+    let former = connect(&as_clerk).await.unwrap();
+    former.batch_execute("SET application_name = 'former'").await.unwrap();
+
+    admin.batch_execute("ALTER ROLE clerk RENAME TO chief; CREATE ROLE clerk LOGIN").await.unwrap();
+    let heir = connect(&as_clerk).await.unwrap();
+    let shown = |columns: &str| format!("SELECT {columns} FROM pg_stat_activity WHERE application_name = 'former'");
+    assert_eq!(rows(&heir, &shown("usename, query")).await, "chief|<insufficient privilege>");
+    assert_eq!(refusal(&heir, &shown("pg_terminate_backend(pid)")).await, "42501");
+
+    admin.batch_execute("DROP ROLE chief").await.unwrap();
+    let columns = "usename IS NULL, usesysid IS NULL, wait_event_type, wait_event";
+    assert_eq!(rows(&admin, &shown(columns)).await, "t|f|Client|ClientRead");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seed_outlasts_a_pause_and_statements_that_need_no_thread() {
+    let cluster = Cluster::start_ready(1).await;
+    let client = named(&cluster, 0, "seeded").await;
+    client.batch_execute("SELECT setseed(0.5)").await.unwrap();
+
+    for _ in 0..50 {
+        client.batch_execute("SET application_name = 'seeded'").await.unwrap();
+    }
+    named(&cluster, 0, "other").await.batch_execute("SELECT pg_sleep(0.2)").await.unwrap();
+    // PostgreSQL 18's first value after that seed.
+    assert_eq!(rows(&client, "SELECT random()").await, "0.9851677175347999");
 }

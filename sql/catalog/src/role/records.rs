@@ -274,6 +274,14 @@ impl Roles {
         }
     }
 
+    /// Returns the role that has logged in to a session, unless it was dropped. Another role may have its name by now.
+    pub fn of_session(&self, session: &proto::wire::SessionStatus) -> Option<&Role> {
+        match session.role {
+            0 => self.named(&session.user),
+            oid => self.by_oid(oid),
+        }
+    }
+
     /// Looks up a role by oid.
     pub fn by_oid(&self, oid: u32) -> Option<&Role> {
         match self.record(RoleKey::Role(oid)) {

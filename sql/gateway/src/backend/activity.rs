@@ -242,6 +242,7 @@ impl Backend {
             database: self.database.name.clone(),
             database_id: self.database.id,
             user: self.user.clone(),
+            role: self.role,
             application_name: activity.application_name.clone(),
             client_address: self.client.address.clone(),
             is_walsender: self.client.is_replication,

@@ -18,7 +18,7 @@ use replication::{
 
 use super::{
     rows::int_datum,
-    sessions::{can_see_activity, client_columns, timestamp_datum},
+    sessions::{can_see_activity, client_columns, role_name, role_oid, timestamp_datum},
 };
 
 pub(super) fn lsn_datum(lsn: u64) -> Datum {
@@ -71,8 +71,8 @@ pub(super) async fn add_sender_rows(
     for session in gateways.iter().flat_map(|(_, gateway)| &gateway.sessions).filter(|session| session.is_walsender) {
         rows.push(&[
             ("pid", int4(session.pid as i32)),
-            ("usesysid", catalog.roles().named(&session.user).map_or(Datum::Null, |role| Datum::Oid(role.oid))),
-            ("usename", text(&session.user)),
+            ("usesysid", role_oid(catalog, session)),
+            ("usename", role_name(catalog, session)),
             ("application_name", text(&session.application_name)),
         ]);
 

@@ -223,7 +223,7 @@ async fn add_session_rows(
             }
             locks::add_pg_transaction_locks(rows, &sessions, &locks, &uses, &prepared);
         }
-        View::Transactions => sessions::add_transaction_rows(rows, &sessions, &locks),
+        View::Transactions => sessions::add_transaction_rows(rows, catalog, &sessions, &locks),
         _ => sessions::add_activity_rows(rows, catalog, &sessions, &locks, &locks::writing_transactions(&locks, &uses)),
     }
     Ok(())

@@ -93,6 +93,19 @@ fn backend_type(session: &SessionStatus) -> &'static str {
     }
 }
 
+fn awaits_client(session: &SessionStatus) -> bool {
+    session.state() != SessionState::Active && !session.is_subscription_worker
+}
+
+pub(super) fn role_oid(catalog: &CatalogSnapshot, session: &SessionStatus) -> Datum {
+    let role = catalog.roles().of_session(session).map_or(session.role, |role| role.oid);
+    if role == 0 { Datum::Null } else { Datum::Oid(role) }
+}
+
+pub(super) fn role_name(catalog: &CatalogSnapshot, session: &SessionStatus) -> Datum {
+    catalog.roles().of_session(session).map_or(Datum::Null, |role| text(&role.name))
+}
+
 fn query_datum(session: &SessionStatus) -> Datum {
     text(String::from_utf8_lossy(&session.query))
 }
@@ -130,17 +143,16 @@ pub(super) fn add_activity_rows(
             match session.admission_wait() {
                 AdmissionWait::Cpu => Some(("Admission", "CPU")),
                 AdmissionWait::Memory => Some(("Admission", "Memory")),
-                AdmissionWait::None => None,
+                AdmissionWait::None => awaits_client(session).then_some(("Client", "ClientRead")),
             }
         };
 
-        let role = catalog.roles().named(&session.user).map(|role| role.oid);
         let public = [
             ("datid", Datum::Oid(session.database_id)),
             ("datname", text(&session.database)),
             ("pid", int4(session.pid as i32)),
-            ("usesysid", role.map_or(Datum::Null, Datum::Oid)),
-            ("usename", text(&session.user)),
+            ("usesysid", role_oid(catalog, session)),
+            ("usename", role_name(catalog, session)),
             ("application_name", text(&session.application_name)),
             ("backend_xid", shown_xid(session, writers).map_or(Datum::Null, |xid| text(xid.to_string()))),
         ];
@@ -173,7 +185,7 @@ pub(super) fn client_columns(session: &SessionStatus) -> [(&'static str, Datum);
 
 /// Returns whether the current user may see a session's activity.
 pub(super) fn can_see_activity(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
-    let role = catalog.roles().named(&session.user).map(|role| role.oid);
+    let role = catalog.roles().of_session(session).map(|role| role.oid);
     role.into_iter().chain([READ_ALL_STATS]).any(|role| catalog.acts_as(catalog.user(), role))
 }
 
@@ -221,6 +233,7 @@ pub(super) fn add_progress_row(rows: &mut SystemTable, catalog: &CatalogSnapshot
 /// Adds a row to `flaredb.transactions` for each session that has an open transaction.
 pub(super) fn add_transaction_rows(
     rows: &mut SystemTable,
+    catalog: &CatalogSnapshot,
     sessions: &[(StoreId, SessionStatus)],
     locks: &[(StoreId, RowLockStatus)],
 ) {
@@ -234,7 +247,7 @@ pub(super) fn add_transaction_rows(
             ("transaction", text(Timestamp(session.transaction).to_string())),
             ("store_id", int_datum(store.0)),
             ("pid", int4(session.pid as i32)),
-            ("user_name", text(&session.user)),
+            ("user_name", role_name(catalog, session)),
             ("application_name", text(&session.application_name)),
             ("isolation", text(&session.isolation)),
             ("state", state_datum(session)),

@@ -208,7 +208,7 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
             return Ok(Datum::Bool(false));
         }
         for target in &targets {
-            identity::check_signal_privilege(&view.snapshot(), &target.user, terminate)?;
+            identity::check_signal_privilege(&view.snapshot(), target, terminate)?;
         }
     }
 

@@ -16,6 +16,7 @@ use catalog::{
     snapshot::SessionRoles,
 };
 use pg::settings::Assignment;
+use proto::wire::SessionStatus;
 
 use super::{
     audit_settings::is_audit_setting,
@@ -249,13 +250,17 @@ pub(in crate::session) fn resolve_text_search_config(catalog: &CatalogSnapshot, 
     })
 }
 
-/// Fails with 42501 unless the user may cancel or terminate the sessions of the role `target`.
-pub(crate) fn check_signal_privilege(catalog: &CatalogSnapshot, target: &str, terminate: bool) -> SqlResult<()> {
+/// Fails with 42501 unless the user may cancel or terminate the session `target`.
+pub(crate) fn check_signal_privilege(
+    catalog: &CatalogSnapshot,
+    target: &SessionStatus,
+    terminate: bool,
+) -> SqlResult<()> {
     let (verb, noun, participle) =
         if terminate { ("terminate", "process", "terminated") } else { ("cancel", "query", "canceled") };
     let acts_as = |role: u32| catalog.acts_as(catalog.user(), role);
 
-    match catalog.roles().named(target) {
+    match catalog.roles().of_session(target) {
         _ if catalog.is_superuser() => Ok(()),
         Some(role) if !role.superuser && (acts_as(role.oid) || acts_as(catalog::role::SIGNAL_BACKEND)) => Ok(()),
         Some(role) if !role.superuser => Err(denied(format!(

@@ -165,7 +165,7 @@ async fn wait_until_database_unused(view: &SessionView<'_>, name: &str, force: b
         if force {
             // Check the privilege for all sessions before any is terminated.
             for session in &others {
-                identity::check_signal_privilege(&view.snapshot(), &session.user, true)?;
+                identity::check_signal_privilege(&view.snapshot(), session, true)?;
             }
         }
         let others: Vec<u32> = others.iter().map(|session| session.pid).collect();
