@@ -120,6 +120,11 @@ impl BlockCache {
         self.last_watch_id
     }
 
+    /// Returns whether a scan is about to build the block of `key`.
+    pub fn is_being_built(&mut self, key: &[u8]) -> bool {
+        self.entry_containing(key).is_none() && self.write_watches.values().any(|(range, _)| range.contains(key))
+    }
+
     /// Stops collecting written keys for the scan that started `watch`.
     pub fn unwatch(&mut self, watch: u64) {
         self.write_watches.remove(&watch);

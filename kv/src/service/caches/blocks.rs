@@ -57,7 +57,12 @@ impl RequestContext<'_> {
         request: &ScanRequest,
     ) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
-        if !self.inner.caches.blocks.lock().has_spare_room() {
+        let is_useful = {
+            let mut cache = self.inner.caches.blocks.lock();
+            // A query that has caught up builds the remaining blocks itself, and should get the CPU for that.
+            cache.has_spare_room() && !cache.is_being_built(&range.start)
+        };
+        if !is_useful {
             return Ok(page_reply(PageEnd::Done, 0, Vec::new()));
         }
         if let Err(refusal) = self.reject_future_ts(read_ts).await? {

@@ -15,7 +15,7 @@ use proto::KeyRange;
 
 use super::{
     Target,
-    loader::{CHUNK_BYTES, Loader},
+    loader::{BYTES_IN_FLIGHT, CHUNK_BYTES, Loader},
     recorder::LoadRecorder,
     toast_writer::first_serial,
 };
@@ -31,7 +31,7 @@ use crate::{
 const ENTRY_BYTES: usize = 3 * CHUNK_BYTES;
 /// The bytes of rows whose column blocks are requested together. It exceeds what a loader has in flight, so a step's
 /// rows are ingested when the next step ends.
-const WARM_STEP_BYTES: usize = 48 << 20;
+const WARM_STEP_BYTES: usize = BYTES_IN_FLIGHT + (1 << 20);
 
 /// Asks the stores to build their columnar cache for the rows loaded so far, while the bulk load continues. This speeds
 /// up the first scan of the table.

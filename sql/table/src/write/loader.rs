@@ -31,6 +31,8 @@ pub(super) const PIECES: usize = 256;
 const PART_BYTES: (usize, usize) = (2 << 20, 5 << 20);
 /// The maximum number of parts that the stores ingest at a time: while one is replicated, others' files are built.
 const PARTS_IN_FLIGHT: usize = 3;
+/// The most bytes that the stores ingest at a time.
+pub(super) const BYTES_IN_FLIGHT: usize = PARTS_IN_FLIGHT * PART_BYTES.1;
 /// A chunk that outgrows this many bytes gets all its memory at once.
 const SMALL_BYTES: usize = 256 << 10;
 /// A chunk takes at most the memory limit of the session's resource group divided by this number.
