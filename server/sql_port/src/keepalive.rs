@@ -35,6 +35,8 @@ const UNANSWERED_MIN: u8 = 2;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The number of looks at a socket within the silence limit.
 const LOOKS_PER_LIMIT: u32 = 8;
+/// Monitors with equal pauses wake in this many batches, because waking the runtime costs far more than a look.
+const BATCHES_PER_PAUSE: u32 = 16;
 
 /// Applies a session's [`ConnectionSettings`] to its socket. Dropping it ends the socket's monitor.
 pub struct Keepalive {
@@ -96,13 +98,21 @@ fn should_cancel_statement(info: TcpInfo, settings: ConnectionSettings) -> bool 
     !info.is_established && settings.check_interval.is_some_and(|interval| info.since_data >= interval)
 }
 
+/// Lengthens a pause that begins at `now`, so that it ends with a batch.
+fn until_batch(pause: Duration, now: Duration) -> Duration {
+    let step = (pause / BATCHES_PER_PAUSE).as_nanos();
+    Duration::from_nanos_u128((now + pause).as_nanos().next_multiple_of(step)) - now
+}
+
 async fn monitor(socket: Arc<OwnedFd>, mut changes: watch::Receiver<ConnectionSettings>, cancel: CancelToken) {
     loop {
         let settings = *changes.borrow_and_update();
         let pause = (settings.silence_limit() / LOOKS_PER_LIMIT).min(settings.check_interval.unwrap_or(Duration::MAX));
+        let pause =
+            until_batch(pause.clamp(PAUSE_MIN, KEEPALIVE_TIME_MAX), Duration::from_micros(SystemClock.wall_us()));
         let is_over = tokio::select! {
             changed = changes.changed() => changed.is_err(),
-            () = SystemClock.sleep(pause.clamp(PAUSE_MIN, KEEPALIVE_TIME_MAX)) => false,
+            () = SystemClock.sleep(pause) => false,
         };
         let Some(mut info) = TcpInfo::of(socket.as_fd()).ok().filter(|_| !is_over) else { return };
 
@@ -121,6 +131,13 @@ async fn monitor(socket: Arc<OwnedFd>, mut changes: watch::Receiver<ConnectionSe
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pauses_that_begin_close_together_end_together() {
+        let ms = Duration::from_millis;
+        let end = |now| now + until_batch(ms(1600), now);
+        assert_eq!([100, 101, 199, 200].map(ms).map(end), [1700, 1800, 1800, 1800].map(ms));
+    }
 
     #[test]
     fn only_a_client_that_does_not_answer_or_has_left_is_given_up() {
