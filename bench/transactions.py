@@ -3,7 +3,7 @@
     ./dev bench transactions [tpcc] [regions] [tracker] [proxy] [--baseline BINARY] [--only flaredb]
 
 tpcc      TPC-C with 4 warehouses and 12 terminals
-regions   the same with a region for each warehouse and table
+regions   the same in over 30 regions: one for each warehouse and table, and two for its stock
 tracker   all short statements of the tracker, equally often, prepared; the layout's training has never seen them
 proxy     TPC-C through `flaredb proxy` with sessions that follow their leader, and on PostgreSQL through HAProxy
 
@@ -43,6 +43,10 @@ Load = Callable[[int], float]
 class Figures:
     tps: float
     cpu_us: float
+
+
+def medians(rounds: Sequence[Figures]) -> Figures:
+    return Figures(statistics.median(one.tps for one in rounds), statistics.median(one.cpu_us for one in rounds))
 
 
 def tpcc_load(system: System, ports: Sequence[int] | None = None) -> Load:
@@ -87,7 +91,11 @@ def prepare(part: str, system: System, options: argparse.Namespace, stack: conte
         application.load(system, "tracker", TRACKER_SIZE)
         return tracker_load(system)
 
-    tpcc.load(system, WAREHOUSES, options, is_split=part == "regions" and isinstance(system, FlareDB))
+    is_split = part == "regions" and isinstance(system, FlareDB)
+    tpcc.load(system, WAREHOUSES, options, is_split)
+    if is_split:
+        middles = (f"({warehouse}, {tpcc.ITEMS // options.shrink // 2})" for warehouse in range(1, WAREHOUSES + 1))
+        pgbench.execute(system, f"ALTER TABLE tpcc_stock SPLIT AT VALUES {', '.join(middles)}")
     return tpcc_load(system, [stack.enter_context(front_port(system))] if part == "proxy" else None)
 
 
@@ -106,10 +114,7 @@ def in_turns(loads: dict[System, Load], options: argparse.Namespace) -> dict[str
         # The order alternates, so that a drift of the machine's speed cancels out.
         turns.reverse()
 
-    return {
-        name: Figures(statistics.median(one.tps for one in own), statistics.median(one.cpu_us for one in own))
-        for name, own in rounds.items()
-    }
+    return {name: medians(own) for name, own in rounds.items()}
 
 
 def measure(part: str, options: argparse.Namespace, report: Report) -> None:
