@@ -46,6 +46,11 @@ impl CatalogSnapshot {
         Ok(())
     }
 
+    fn check_role_exists(&self, role: u32) -> pg::Result<()> {
+        let dropped = || pg::pg_error!(UNDEFINED_OBJECT, "invalid role OID: {role}");
+        self.roles().by_oid(role).map(drop).ok_or_else(dropped)
+    }
+
     /// Returns true if `role` has the privileges that a statement needs on a relation, or on the columns that it uses.
     pub(super) fn has_privileges_for(&self, role: u32, relation: &Securable, used: &RelationUse<'_>) -> bool {
         let lacking = used.required & !self.held(role, relation).privileges;
@@ -90,6 +95,14 @@ impl Authority for CatalogSnapshot {
 
     fn session_user_name(&self) -> String {
         self.roles().name_of(self.searched().actor.session_user)
+    }
+
+    fn check_user_exists(&self) -> pg::Result<()> {
+        self.check_role_exists(self.user())
+    }
+
+    fn check_session_user_exists(&self) -> pg::Result<()> {
+        self.check_role_exists(self.searched().actor.session_user)
     }
 
     fn schemas(&self) -> Vec<String> {

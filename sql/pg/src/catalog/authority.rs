@@ -13,6 +13,10 @@ pub trait Authority: fmt::Debug + Send + Sync {
     fn user_name(&self) -> String;
     /// Returns the name of `session_user`.
     fn session_user_name(&self) -> String;
+    /// Fails with 42704 if `current_user` has been dropped, so that it has no name.
+    fn check_user_exists(&self) -> Result<()>;
+    /// Fails with 42704 if `session_user` has been dropped.
+    fn check_session_user_exists(&self) -> Result<()>;
     /// Returns the schemas of the search path on which the user has USAGE. A leading `pg_catalog` is omitted, because
     /// it is searched first by default.
     fn schemas(&self) -> Vec<String>;

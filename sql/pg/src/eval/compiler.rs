@@ -238,7 +238,7 @@ fn volatility(expr: &Expr, depth: usize) -> Volatility {
 }
 
 /// Evaluates an SQL value function, such as CURRENT_DATE or CURRENT_USER (manual, 9.9.5 and 9.26).
-fn eval_sql_value_function(which: SqlValue, session: &dyn Session) -> Result<Value> {
+fn eval_sql_value_function(which: SqlValue, session: &Runtime<'_>) -> Result<Value> {
     let local = || rupg_func::local_time(session, session.transaction_start());
     let timestamp = |micros, digits: Option<i32>| rupg_types::adjust_timestamp(micros, digits.unwrap_or(6));
     let time = |micros: i64, digits: Option<i32>| {
@@ -251,8 +251,14 @@ fn eval_sql_value_function(which: SqlValue, session: &dyn Session) -> Result<Val
         SqlValue::CurrentDate => Value::Date(local()?.0.div_euclid(USECS_PER_DAY) as i32),
         SqlValue::LocalTime(digits) => Value::Time(time(local()?.0, digits)),
         SqlValue::CurrentTime(digits) => local().map(|(micros, east)| Value::TimeTz(time(micros, digits), -east))?,
-        SqlValue::User | SqlValue::CurrentUser | SqlValue::CurrentRole => Value::text(session.user()),
-        SqlValue::SessionUser => Value::text(session.session_user()),
+        SqlValue::User | SqlValue::CurrentUser | SqlValue::CurrentRole => {
+            session.authority().map_or(Ok(()), |authority| authority.check_user_exists())?;
+            Value::text(session.user())
+        }
+        SqlValue::SessionUser => {
+            session.authority().map_or(Ok(()), |authority| authority.check_session_user_exists())?;
+            Value::text(session.session_user())
+        }
         SqlValue::CurrentCatalog => Value::text(session.database()),
         SqlValue::CurrentSchema => overrides::current_schema(session),
     })
