@@ -86,7 +86,8 @@ impl SqlListener {
         is_optional: bool,
     ) -> io::Result<()> {
         let opening = async {
-            let slot = self.claim_session(sql_node.gateway(), state.user())?;
+            let gateway = sql_node.gateway();
+            let slot = self.claim_session(gateway, state.role_name(&gateway.known_catalog()))?;
             sql_node.accept_migration(&state).await.map(|session| (session, slot))
         };
         let (mut session, slot) = match opening.boxed().await {
@@ -136,5 +137,5 @@ impl SqlListener {
 fn check_room(sql_node: &SqlNode, state: &MigratableSession) -> SqlResult<()> {
     let catalog = sql_node.gateway().known_catalog();
     let database = catalog.database_by_id(state.database());
-    database.map_or(Ok(()), |database| sql_node.check_room_for_login(state.user(), &database.name))
+    database.map_or(Ok(()), |database| sql_node.check_room_for_login(state.role_name(&catalog), &database.name))
 }

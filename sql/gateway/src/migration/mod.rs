@@ -44,8 +44,9 @@ pub struct MigratableBackend {
     /// The name with which the session's role has logged in.
     #[prost(string, tag = "2")]
     pub user: String,
+    /// The oid of that role.
     #[prost(uint32, tag = "3")]
-    role: u32,
+    pub role: u32,
     /// The oid of the session's database.
     #[prost(uint32, tag = "4")]
     pub database: u32,

@@ -27,6 +27,7 @@ use std::{
 };
 
 use catalog::{
+    CatalogSnapshot,
     error::SqlResult,
     types::{ColumnType, PgType},
 };
@@ -137,9 +138,9 @@ pub struct MigratableSession {
 }
 
 impl MigratableSession {
-    /// Returns the name with which the session's role has logged in.
-    pub fn user(&self) -> &str {
-        &self.backend.user
+    /// Returns today's name of the role with which the session has logged in. It is empty if that was dropped.
+    pub fn role_name<'c>(&self, catalog: &'c CatalogSnapshot) -> &'c str {
+        catalog.roles().by_oid(self.backend.role).map_or("", |role| &role.name)
     }
 
     /// Returns the oid of the session's database.
