@@ -146,6 +146,10 @@ impl SchemaFence {
     pub fn place(&self) -> usize {
         self.state.lock().table_locks.len()
     }
+    /// See [`Barriers::change_count`].
+    pub fn strong_lock_change_count(&self) -> u64 {
+        self.barriers.change_count()
+    }
     /// Rolls back to a savepoint: releases the table locks that were registered since `SchemaFence::place` returned
     /// `place`.
     pub fn end_since(&self, place: usize) {

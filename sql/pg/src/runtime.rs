@@ -34,6 +34,13 @@ const SEARCH_PATH: &str = "search_path";
 const VALUE_SETTINGS: [&str; 6] =
     ["TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "default_text_search_config"];
 
+/// The thread's current catalog before a runtime was made.
+enum OuterCatalog {
+    /// The runtime's own, as for most calls of functions.
+    Same,
+    Replaced(Option<Arc<dyn Catalog>>),
+}
+
 /// The context for evaluating the expressions of a statement or a function body. Creating one does not allocate.
 pub struct Runtime<'a> {
     /// The session's settings when the statement began.
@@ -42,8 +49,8 @@ pub struct Runtime<'a> {
     /// The user-defined types that the statement computes with.
     types: Option<Arc<[u32]>>,
     kernel_context: KernelContext,
-    /// The thread's current catalog before this runtime was made, if it has replaced that.
-    outer_catalog: Option<Option<Arc<dyn Catalog>>>,
+    /// `None` unless the runtime has made its catalog the thread's current one.
+    outer_catalog: Option<OuterCatalog>,
     host: &'a dyn Host,
     zone: OnceCell<Rc<dyn TimeZone>>,
     /// The executor of user-defined functions. `None` during analysis, where none may run.
@@ -134,8 +141,10 @@ pub fn may_contain_time(oid: u32) -> bool {
 
 impl Drop for Runtime<'_> {
     fn drop(&mut self) {
-        if let Some(outer) = self.outer_catalog.take() {
-            catalog::set_current(outer);
+        match self.outer_catalog.take() {
+            Some(OuterCatalog::Same) => catalog::keep_current(&self.catalog),
+            Some(OuterCatalog::Replaced(outer)) => drop(catalog::set_current(outer)),
+            None => {}
         }
     }
 }
@@ -206,7 +215,7 @@ impl<'a> Runtime<'a> {
 
     /// Makes the runtime's catalog the thread's current one, until the runtime is dropped.
     fn into_current(mut self) -> Self {
-        self.outer_catalog = Some(catalog::set_current(Some(Arc::clone(&self.catalog))));
+        self.outer_catalog = Some(OuterCatalog::Replaced(catalog::set_current(Some(Arc::clone(&self.catalog)))));
         self
     }
 
@@ -240,7 +249,13 @@ impl<'a> Runtime<'a> {
 
     /// Creates the runtime for the body of a user-defined function. `self` is the caller's runtime.
     pub fn for_body(&self, catalog: &Arc<dyn Catalog>, scope: &'a CallScope, routines: Rc<dyn Any>) -> Self {
-        let mut body = Runtime::with_catalog(self.session_snapshot, Arc::clone(catalog)).into_current();
+        let mut body = Runtime::with_catalog(self.session_snapshot, Arc::clone(catalog));
+        if catalog::is_current(catalog) {
+            body.outer_catalog = Some(OuterCatalog::Same);
+        } else {
+            body = body.into_current();
+        }
+
         body.host = self.host;
         body.functions = self.functions;
         body.scope = Some(scope);
@@ -278,6 +293,12 @@ impl<'a> Runtime<'a> {
     /// began.
     pub fn authority(&self) -> Option<Arc<dyn Authority>> {
         self.host.authority().or_else(|| self.session_snapshot.user.authority.clone())
+    }
+
+    /// Returns whether this is the runtime of a query that was allowed to call `function` when it began. As in
+    /// PostgreSQL, that lasts until its end, also if another role fetches from its cursor.
+    pub fn is_call_granted(&self, function: u32) -> bool {
+        self.scope.is_none() && self.host.is_call_granted_to_query(function)
     }
 
     /// The context of the function body or statement that this runtime runs.

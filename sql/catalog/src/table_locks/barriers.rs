@@ -3,7 +3,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::atomic::{AtomicU64, AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -23,6 +23,7 @@ use crate::RelationId;
 pub struct Barriers {
     /// The number of tables with a strong lock (barrier). It is usually 0, which lets statements skip the mutex.
     count: AtomicUsize,
+    change_count: AtomicU64,
     tables: Mutex<BTreeMap<RelationId, Vec<Holder>>>,
     /// For each locked table: when a waiting session last polled the stored lock record, and the number of polls.
     last_polls: Mutex<BTreeMap<RelationId, (kv::Instant, u32)>>,
@@ -35,6 +36,8 @@ impl Barriers {
     /// whose sequence number (`change_seq`) is lower than the recorded one, is ignored.
     pub fn set(&self, table: RelationId, holder: Holder) {
         let mut tables = self.tables.lock();
+        // This comes first, so that whoever passes a lowered barrier also sees the new count.
+        self.change_count.fetch_add(1, Ordering::SeqCst);
         let holders = tables.entry(table).or_default();
         let position = holders.iter().position(|candidate| candidate.session == holder.session);
         let is_late = position.is_some_and(|at| holders[at].change_seq > holder.change_seq);
@@ -80,6 +83,11 @@ impl Barriers {
     /// Returns true if this gateway knows of no strong lock on any table.
     pub fn are_none(&self) -> bool {
         self.count.load(Ordering::SeqCst) == 0
+    }
+
+    /// Returns a number that grows whenever a strong lock may have been taken or released.
+    pub fn change_count(&self) -> u64 {
+        self.change_count.load(Ordering::SeqCst)
     }
 
     /// Returns true if `session` must wait for another session's lock before it uses the table in `mode`.

@@ -6,7 +6,7 @@
 use std::{
     any::Any,
     cell::{Cell, OnceCell, RefCell},
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     rc::Rc,
     sync::Arc,
 };
@@ -17,6 +17,7 @@ use pg::{
 };
 
 use super::{
+    callee::Callee,
     plpgsql::{self, DynamicQueryCache, TypeCache},
     sql::SqlFunction,
 };
@@ -55,6 +56,8 @@ pub(super) struct AnalysisContext {
     pub dynamic_queries: DynamicQueryCache,
     /// The forms of each function in SQL, by its oid.
     pub sql_functions: RefCell<HashMap<u32, Vec<Rc<SqlFunction>>>>,
+    /// The functions that were looked up here, by oid.
+    callees: RefCell<BTreeMap<u32, Rc<Callee>>>,
 }
 
 /// Identifies the catalog version, user and search path for which a `AnalysisContext` is valid.
@@ -62,6 +65,19 @@ enum AnalysisContextKey {
     Session(Arc<dyn Authority>),
     /// The key used when there is no session: just the search path.
     Path(Vec<String>),
+}
+
+impl AnalysisContext {
+    /// Looks up a function in this context's catalog.
+    pub(super) fn callee(&self, oid: u32) -> Option<Rc<Callee>> {
+        if let Some(callee) = self.callees.borrow().get(&oid) {
+            return Some(Rc::clone(callee));
+        }
+
+        let callee = Callee::new(self.catalog.function(oid)?);
+        self.callees.borrow_mut().insert(oid, Rc::clone(&callee));
+        Some(callee)
+    }
 }
 
 /// A statement of a function, ready to run.
@@ -147,6 +163,16 @@ impl RoutineCache {
     /// Returns the entry for the session's current catalog version, user and search path.
     pub(super) fn current_analysis_context(&self, runtime: &Runtime<'_>) -> Result<Rc<AnalysisContext>> {
         // With a session, one `authority` object stands for a catalog version, user and search path together.
+        if let Some(session) = runtime.host().statements()
+            && let Some(latest) = self.analysis_contexts.borrow().first()
+            && matches!(&latest.validity_key, AnalysisContextKey::Session(cached) if session.has_authority(cached))
+        {
+            return Ok(Rc::clone(latest));
+        }
+        self.find_or_create_analysis_context(runtime)
+    }
+
+    fn find_or_create_analysis_context(&self, runtime: &Runtime<'_>) -> Result<Rc<AnalysisContext>> {
         let session = runtime.host().statements().zip(runtime.host().authority());
         let key = match &session {
             Some((_, authority)) => AnalysisContextKey::Session(Arc::clone(authority)),
@@ -183,6 +209,7 @@ impl RoutineCache {
             types: TypeCache::default(),
             dynamic_queries: DynamicQueryCache::default(),
             sql_functions: RefCell::default(),
+            callees: RefCell::default(),
         });
 
         views.truncate(MAX_ANALYSIS_CONTEXTS - 1);

@@ -1,6 +1,6 @@
 //! The call frame of one running user-defined function. It tracks catalog changes and runs the function's statements.
 
-use std::{borrow::Cow, cell::RefCell, rc::Rc, sync::Arc};
+use std::{borrow::Cow, cell::RefCell, rc::Rc};
 
 use analyzer::{Analysis, Analyzer};
 use pg::{
@@ -100,7 +100,7 @@ impl<'a> CallFrame<'a> {
         if runtime.host().statements().is_some() {
             let view = self.routine_cache.current_analysis_context(&runtime)?;
             // A runtime is bound to one catalog, so a new catalog needs a new runtime.
-            if !Arc::ptr_eq(&view.catalog, &self.analysis_context.borrow().catalog) {
+            if !Rc::ptr_eq(&view, &self.analysis_context.borrow()) {
                 self.expression_runtime.replace(Rc::new(function_body_expression_runtime(
                     &runtime,
                     &view,

@@ -5,6 +5,7 @@
 //! changes.
 
 mod cache;
+mod callee;
 mod data_type;
 mod detached;
 mod frame;
@@ -30,8 +31,8 @@ use pg::{
     trigger_functions::{self, TriggerCall},
 };
 
-use self::frame::CallFrame;
 pub use self::plpgsql::validate;
+use self::{callee::Callee, frame::CallFrame};
 
 /// Lets every [`Runtime`] of the process call user-defined functions.
 pub fn install() {
@@ -41,11 +42,11 @@ pub fn install() {
 /// Runs the function with this oid as an event trigger of the command `tag`. Fails if the function does.
 pub fn call_event_trigger(runtime: &Runtime<'_>, function: u32, event: DdlEvent, tag: &str) -> Result<()> {
     runtime.host().check_trigger_call(function)?;
-    let function = look_up_function(runtime, function)?;
+    let function = &Callee::look_up(runtime, function)?.function;
     let may_commit = false;
     let scope = runtime.call_scope().for_function(function.volatility == Volatility::Volatile, may_commit);
-    let call = || plpgsql::run_event_trigger(&CallFrame::new(runtime, &scope)?, &function, [event.name(), tag]);
-    with_function_settings(runtime, &function, call)
+    let call = || plpgsql::run_event_trigger(&CallFrame::new(runtime, &scope)?, function, [event.name(), tag]);
+    with_function_settings(runtime, function, call)
 }
 
 /// Turns DO into a query that calls a function which only that query knows. Fails if the code cannot be parsed.
@@ -77,7 +78,7 @@ pub fn code_statement(
 
 /// A call as lowering has prepared it: behind the declared arguments may come a collation and a column definition list.
 struct Invocation<'a> {
-    function: Arc<Function>,
+    function: &'a Arc<Function>,
     argument_types: &'a [u32],
     arguments: &'a [Value],
     collation: Option<u32>,
@@ -86,7 +87,7 @@ struct Invocation<'a> {
 }
 
 impl<'a> Invocation<'a> {
-    fn new(function: Arc<Function>, (types, result): (&'a [u32], u32), arguments: &'a [Value]) -> Self {
+    fn new(function: &'a Arc<Function>, (types, result): (&'a [u32], u32), arguments: &'a [Value]) -> Self {
         let declared_count = function.input_types.len();
         let columns = if arguments.len() > declared_count {
             column_definitions::from_call(function.oid, arguments)
@@ -113,7 +114,7 @@ impl<'a> Invocation<'a> {
         let collation = self.collation.unwrap_or(0);
         let columns = self.column_definitions.as_deref();
         FunctionCall {
-            function: &self.function,
+            function: self.function,
             argument_types: self.argument_types,
             collation,
             result: self.result_type,
@@ -122,8 +123,8 @@ impl<'a> Invocation<'a> {
     }
 
     fn run_plpgsql(&self, runtime: &Runtime<'_>) -> Result<plpgsql::ResultSet> {
-        run_in_frame(runtime, &self.function, |frame| {
-            if is_do_block(&self.function) {
+        run_in_frame(runtime, self.function, |frame| {
+            if is_do_block(self.function) {
                 // The block's SQL was checked when the DO statement was analysed.
                 let checks_syntax = false;
                 plpgsql::run_do_block(frame, &self.function.source, checks_syntax)
@@ -147,7 +148,8 @@ impl Functions for UserFunctionExecutor {
         arguments: &[Value],
         is_granted: bool,
     ) -> Result<Vec<Value>> {
-        let function = look_up_function(runtime, function)?;
+        let callee = Callee::look_up(runtime, function)?;
+        let function = &callee.function;
         // A function in another language, such as one of an extension, may have a built-in implementation.
         if !matches!(function.language, SQL | PLPGSQL)
             && let Some(values) = runtime.call_native(function.oid, types, arguments)
@@ -157,14 +159,12 @@ impl Functions for UserFunctionExecutor {
 
         // `is_granted` means that the EXECUTE privilege needs no check for this call.
         if !is_granted {
-            check_execute_privilege(runtime, &function)?;
+            callee.check_execute_privilege(runtime)?;
         }
 
         let call = Invocation::new(function, types, arguments);
-        match call.function.language {
-            SQL => {
-                run_in_frame(runtime, &call.function, |frame| sql::call(frame, call.as_function_call(), call.arguments))
-            }
+        match function.language {
+            SQL => run_in_frame(runtime, function, |frame| sql::call(frame, call.as_function_call(), call.arguments)),
             _ => call.run_plpgsql(runtime)?.into_values(),
         }
     }
@@ -176,22 +176,21 @@ impl Functions for UserFunctionExecutor {
         types: (&[u32], u32),
         arguments: &[Operand<'_>],
     ) -> Result<Value> {
-        let function = look_up_function(runtime, function)?;
-        let mut values = if function.language == PLPGSQL {
-            check_execute_privilege(runtime, &function)?;
-            let call = Invocation::new(function, types, &[]);
-            run_in_frame(runtime, &call.function, |frame| {
-                plpgsql::run_function(frame, call.as_function_call(), arguments.iter().copied())
-            })?
-            .into_values()?
-        } else {
+        let callee = Callee::look_up(runtime, function)?;
+        let function = &callee.function;
+        if function.language != PLPGSQL {
             let arguments = Vec::from_iter(arguments.iter().map(|argument| argument.value.clone()));
             let is_granted = false;
-            self.values(runtime, function.oid, types, &arguments, is_granted)?
-        };
+            let values = self.values(runtime, function.oid, types, &arguments, is_granted)?;
+            return Ok(values.into_iter().next().unwrap_or(Value::Null));
+        }
 
-        values.truncate(1);
-        Ok(values.pop().unwrap_or(Value::Null))
+        callee.check_execute_privilege(runtime)?;
+        let call = Invocation::new(function, types, &[]);
+        let mut values = run_in_frame(runtime, function, |frame| {
+            plpgsql::run_function(frame, call.as_function_call(), arguments.iter().copied())
+        })?;
+        Ok(values.pop_front()?.unwrap_or(Value::Null))
     }
 
     fn stream(
@@ -203,31 +202,31 @@ impl Functions for UserFunctionExecutor {
         is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>> {
         // Streaming needs a session. `None` makes the caller compute all values at once.
-        let function = runtime.host().statements().and_then(|_| look_up_function(runtime, function).ok());
-        let Some(function) = function else { return Ok(None) };
+        let callee = runtime.host().statements().and_then(|_| Callee::look_up(runtime, function).ok());
+        let Some(callee) = callee else { return Ok(None) };
 
-        let call = Invocation::new(function, types, arguments);
+        let call = Invocation::new(&callee.function, types, arguments);
         Ok(Some(match call.function.language {
             // The function runs to its end, and its values wait in a store that can spill to disk.
             PLPGSQL => {
-                check_execute_privilege(runtime, &call.function)?;
+                callee.check_execute_privilege(runtime)?;
                 Box::new(call.run_plpgsql(runtime)?)
             }
             // In FROM, a function's SET clause must apply to the whole call.
             SQL if !is_in_from || call.function.options.settings.is_empty() => {
-                check_execute_privilege(runtime, &call.function)?;
-                let rows = run_in_frame(runtime, &call.function, |frame| {
+                callee.check_execute_privilege(runtime)?;
+                let rows = run_in_frame(runtime, call.function, |frame| {
                     let is_lazy = true;
                     sql::run_body_statements(frame, call.as_function_call(), call.arguments, is_lazy)
                 })?;
-                Box::new(SuspendedSqlFunction { function: call.function, rows })
+                Box::new(SuspendedSqlFunction { function: Arc::clone(call.function), rows })
             }
             _ => return Ok(None),
         }))
     }
 
     fn inlinable_body(&self, runtime: &Runtime<'_>, function: u32, types: &[u32]) -> Option<Query> {
-        let function = look_up_function(runtime, function).ok()?;
+        let function = &Callee::look_up(runtime, function).ok()?.function;
         // `types` may end with the call's collation, which is no argument.
         let (argument_types, _) = pg::split_routine_collation(function.input_types.len(), types);
         if argument_types.len() != function.input_types.len() {
@@ -252,7 +251,7 @@ impl Functions for UserFunctionExecutor {
         call: TriggerCall<'_>,
         call_scope: CallScope,
     ) -> Result<Option<Vec<Value>>> {
-        let function = look_up_function(runtime, call.trigger.function)?;
+        let function = &Callee::look_up(runtime, call.trigger.function)?.function;
         if function.language != PLPGSQL {
             return trigger_functions::call(runtime, call);
         }
@@ -261,9 +260,7 @@ impl Functions for UserFunctionExecutor {
         let may_commit = false;
         let mut scope = call_scope.for_function(function.volatility == Volatility::Volatile, may_commit);
         scope.transition_tables = call_scope.transition_tables;
-        run_tracked_call(runtime, &function, || {
-            plpgsql::run_trigger(&CallFrame::new(runtime, &scope)?, &function, call)
-        })
+        run_tracked_call(runtime, function, || plpgsql::run_trigger(&CallFrame::new(runtime, &scope)?, function, call))
     }
 
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
@@ -305,25 +302,9 @@ impl ValueStream for SuspendedSqlFunction {
     }
 }
 
-/// Looks up a function. A session has its current definition, which may be newer than the calling statement's plan.
-fn look_up_function(runtime: &Runtime<'_>, function: u32) -> Result<Arc<Function>> {
-    let current_view = || cache::RoutineCache::for_calling_statement(runtime)?.current_analysis_context(runtime);
-    let session_definition = runtime.host().statements().and_then(|_| current_view().ok()?.catalog.function(function));
-    session_definition
-        .or_else(|| runtime.catalog().function(function))
-        .or_else(|| pg::catalog::function(function))
-        .ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
-}
-
 /// Returns whether the function is the temporary one that holds the code of a DO block.
 fn is_do_block(function: &Function) -> bool {
     function.oid == INLINE_CODE
-}
-
-/// Checks the EXECUTE privilege for one call. Checking once per statement would not be enough, because a function may
-/// also be called indirectly, by a domain's constraint or a stored expression.
-fn check_execute_privilege(runtime: &Runtime<'_>, function: &Function) -> Result<()> {
-    runtime.authority().map_or(Ok(()), |user| user.check_execute(function.oid))
 }
 
 /// Runs a function's body in a call frame of its own.

@@ -71,10 +71,16 @@ pub fn set_current(catalog: Option<Arc<dyn Catalog>>) -> Option<Arc<dyn Catalog>
 /// Makes `catalog` the thread's current catalog, unless it is that already. This is cheap enough to do for each row.
 #[inline]
 pub(crate) fn keep_current(catalog: &Arc<dyn Catalog>) {
-    let is_same = |current: &CurrentCatalog| Arc::ptr_eq(&current.catalog, catalog);
-    if CURRENT.try_with(|current| current.borrow().as_ref().is_some_and(is_same)) != Ok(true) {
+    if !is_current(catalog) {
         set_current(Some(Arc::clone(catalog)));
     }
+}
+
+/// Returns whether `catalog` is the thread's current catalog.
+#[inline]
+pub(crate) fn is_current(catalog: &Arc<dyn Catalog>) -> bool {
+    let is_same = |current: &CurrentCatalog| Arc::ptr_eq(&current.catalog, catalog);
+    CURRENT.try_with(|current| current.borrow().as_ref().is_some_and(is_same)) == Ok(true)
 }
 
 /// Calls `work` with `catalog` as the thread's current catalog, and then restores the previous one.

@@ -53,6 +53,8 @@ pub trait ValueStore: Send {
 pub trait StatementHost {
     /// Returns the session's current catalog.
     fn catalog(&self) -> Result<Arc<dyn Catalog>>;
+    /// Returns whether `authority` is the one that [`Host::authority`] returns now. It changes no reference count.
+    fn has_authority(&self, authority: &Arc<dyn Authority>) -> bool;
     /// In a `table_rewrite` trigger, returns the catalog that built-in functions describe. It has the new definitions
     /// of the command.
     fn described_catalog(&self) -> Option<Arc<dyn Catalog>>;
@@ -155,6 +157,10 @@ pub trait Host {
     /// log cannot store the call.
     fn note_call(&self, _function: u32) -> Result<()> {
         Ok(())
+    }
+    /// Returns [`Statement::is_granted_call_of`](crate::Statement::is_granted_call_of) for the running query.
+    fn is_call_granted_to_query(&self, _function: u32) -> bool {
+        false
     }
     /// Called before a trigger or an event trigger runs a user's function. Fails with 42501 if it must not.
     fn check_trigger_call(&self, _function: u32) -> Result<()> {

@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The cost of planning, creating and starting the columnar engine's operators, in microseconds. Every run pays it, also
-/// of a prepared statement, and so it pays for the hand-offs to the engine's threads and to the store's.
+/// of a prepared statement. It includes the hand-offs to the engine's threads and to the store's.
 const STARTUP: f64 = 1200.0;
 /// The startup cost that each scanned table adds to a columnar plan, including the cost of joining it, in microseconds.
 const SCAN_STARTUP: f64 = 300.0;

@@ -222,6 +222,26 @@ fn billing_statements_take_few_round_trips_without_replicas() {
     check_round_trips(Layout { name: "five_nodes", joiner_count: 2, gateways: &[NODES], ..THREE_NODES });
 }
 
+/// Node 3 leads the tables, so only timestamps take round trips.
+#[test]
+fn a_function_that_reads_three_tables_takes_one_timestamp() {
+    const FUNCTION: &str = "CREATE FUNCTION three_reads(k bigint) RETURNS bigint LANGUAGE plpgsql AS $$
+        DECLARE n bigint := (SELECT count(*) FROM account WHERE id = k);
+        BEGIN
+            n := n + (SELECT count(*) FROM invoice WHERE id = k);
+            RETURN n + (SELECT count(*) FROM meter WHERE id = k);
+        END $$";
+    simulate_with_joiners(Bug::None, 1, |fixture| async move {
+        let mut zones = Zones::with_one_leader(fixture).await;
+        zones.clients[2].connection().unwrap().query(FUNCTION).await.unwrap();
+        // A snapshot is shared for less time than a round trip of `DELAY` takes.
+        zones.fixture.cluster.network().set_quality(fixed_delay(DELAY / 10));
+
+        let cost = zones.measure_section("SELECT three_reads(1);", &[2], 0).await.remove(0);
+        assert_eq!(cost.round_trips, [1]);
+    });
+}
+
 /// Checks the limit of a block of DELETEs through a node without replicas. See [`cascades::set_up`] for the arguments.
 fn check_block_of_deletes(key_type: &'static str, script: &str, filter: &'static str) {
     const STATEMENT_COUNT: usize = 8;

@@ -245,7 +245,7 @@ const WITH_THREAD_LOCALS: [&str; 5] = [
     "sql/executor/src/routine/cache.rs",
     "sql/executor/src/routine/plpgsql/compiled.rs",
     "sql/plpgsql/src/interpret/stack.rs",
-    "sql/session/src/session/host/nested_reads.rs",
+    "sql/session/src/session/host/shared_snapshot.rs",
     "sql/session/src/session/host/write_host.rs",
 ];
 

@@ -49,7 +49,7 @@ impl ResultSet {
         Ok(())
     }
 
-    fn pop_front(&mut self) -> Result<Option<Value>> {
+    pub(in crate::routine) fn pop_front(&mut self) -> Result<Option<Value>> {
         match (self.buffered_values.pop_front(), &mut self.spilled_values) {
             (None, Some(rest)) => rest.pop(),
             (value, _) => Ok(value),

@@ -74,9 +74,7 @@ impl SessionHost<'_> {
     /// Returns the fields of the records that the function `name` returns.
     pub(crate) fn call_record_function(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
         if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
-            // Slot functions see other sessions' state, so later statements need a new snapshot. No rollback undoes
-            // them, so the statement must not be retried.
-            crate::session::host::nested_reads::invalidate_shared_snapshot();
+            // No rollback undoes a slot function, so the statement must not be retried.
             self.session.borrow_mut().statement.note_irreversible_effect();
             let mut session = self.session.borrow_mut();
             return self
@@ -115,7 +113,6 @@ impl SessionHost<'_> {
                 )
             }
             "pg_get_sequence_data" => {
-                crate::session::host::nested_reads::invalidate_shared_snapshot();
                 let mut session = self.session.borrow_mut();
                 let oid = arguments.first().and_then(Value::as_oid);
                 Ok(vec![self.statement_guard.block_on(Box::pin(sequence_data(&mut session.transaction(), oid)))??])
@@ -139,7 +136,6 @@ impl SessionHost<'_> {
             "pg_stat_file" => super::directories::check_missing_file(arguments).map(|()| Rows::new()),
             "pg_control_system" => Ok(pg_control_system(&self.session.borrow().view())),
             "pg_control_checkpoint" => {
-                crate::session::host::nested_reads::invalidate_shared_snapshot();
                 self.statement_guard.block_on(Box::pin(pg_control_checkpoint(&self.session.borrow().view())))?
             }
             "pg_event_trigger_ddl_commands" => executed_command_rows(&self.session.borrow().view(), name),

@@ -48,7 +48,7 @@ impl fmt::Debug for StatementClock {
 
 impl SessionClock for StatementClock {
     fn now(&self) -> i64 {
-        super::nested_reads::invalidate_shared_snapshot();
+        super::shared_snapshot::invalidate_shared_snapshot();
         to_epoch(match self.origin {
             Some((origin_us, set_at)) => origin_us + self.wall_clock.now().since(set_at).as_micros() as i64,
             None => self.pd.cluster_time_us(self.wall_clock.wall_us()) as i64,

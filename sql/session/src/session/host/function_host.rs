@@ -17,7 +17,7 @@ use pg::{CallScope, Value, authority::Authority, host::StatementHost, pg_error, 
 use system::functions;
 use table::reader::Reader;
 
-use super::{SessionHost, nested_reads::invalidate_shared_snapshot};
+use super::{SessionHost, shared_snapshot::invalidate_shared_snapshot};
 use crate::session::{Session, functions::xid};
 
 /// The state that a `SessionHost` keeps across the function calls of a statement.
@@ -37,12 +37,18 @@ impl SessionHost<'_> {
     /// Returns the catalog that running functions see. It is refreshed only when a function calls back into the
     /// session, for example to run a statement.
     pub(crate) fn catalog_seen_by_functions(&self) -> Arc<CatalogSnapshot> {
-        Arc::clone(
-            self.function_host_state
-                .cached_catalog
-                .borrow_mut()
-                .get_or_insert_with(|| self.session.borrow().snapshot()),
-        )
+        self.with_catalog_seen_by_functions(Arc::clone)
+    }
+
+    pub(super) fn with_catalog_seen_by_functions<T>(&self, read: impl FnOnce(&Arc<CatalogSnapshot>) -> T) -> T {
+        let mut catalog = self.function_host_state.cached_catalog.borrow_mut();
+        read(catalog.get_or_insert_with(|| self.session.borrow().snapshot()))
+    }
+
+    /// Returns whether a `table_rewrite` trigger is running. False while the session is borrowed, as in
+    /// [`Self::introspection_catalog`].
+    pub(super) fn is_in_rewrite_trigger(&self) -> bool {
+        self.session.try_borrow().is_ok_and(|session| session.statement.is_in_rewrite_trigger())
     }
 
     /// Returns the catalog that built-in functions describe, which a `table_rewrite` trigger sees changed.
@@ -188,6 +194,10 @@ impl pg::Host for SessionHost<'_> {
         }
     }
 
+    fn is_call_granted_to_query(&self, function: u32) -> bool {
+        self.scope.query.is_some_and(|query| query.statement().is_granted_call_of(function))
+    }
+
     fn check_trigger_call(&self, function: u32) -> pg::Result<()> {
         if !self.catalog_seen_by_functions().is_guarded(function) {
             return Ok(());
@@ -306,6 +316,8 @@ impl pg::Host for SessionHost<'_> {
 
     fn rows(&self, name: &str, arguments: &[Value]) -> pg::Result<pg::Rows> {
         self.abort_if_speculative_run()?;
+        // Many of these functions show other sessions' state.
+        invalidate_shared_snapshot();
         self.call_record_function(name, arguments).map_err(outside)
     }
 

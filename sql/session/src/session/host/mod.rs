@@ -5,6 +5,7 @@ pub(super) mod evaluator;
 pub(super) mod function_host;
 mod nested;
 pub(super) mod nested_reads;
+pub(super) mod shared_snapshot;
 pub(super) mod tables;
 mod write_host;
 
@@ -26,7 +27,10 @@ use planner::plan::{PastScan, SystemRelation, SystemScan};
 use system::{cluster::subscriptions, reader::SharedDependencies};
 use table::reader::Reader;
 
-use self::nested_reads::{NestedReads, invalidate_shared_snapshot, is_read_only_query};
+use self::{
+    nested_reads::{NestedReads, is_read_only_query},
+    shared_snapshot::invalidate_shared_snapshot,
+};
 use super::{Session, functions::origins, settings::definitions::DISTRIBUTED_EXECUTION_SETTING};
 
 /// The interface through which a running statement and its functions access the session. A nested statement borrows the

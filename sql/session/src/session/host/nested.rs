@@ -6,7 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use catalog::error::{Severity, SqlError, SqlResult, SqlState, outside};
+use catalog::{
+    CatalogSnapshot,
+    error::{Severity, SqlError, SqlResult, SqlState, outside},
+};
 use executor::{
     execution::Demand,
     plan_cache::{CachedQuery, PlanCacheMode},
@@ -14,15 +17,13 @@ use executor::{
 use gateway::thread;
 use pg::{
     CallScope, Catalog, CursorMotion, Value,
+    authority::Authority,
     host::{NestedStatement, RowBatch, RowSink, StatementHost, SuspendedQuery, ValueStore, invalid_termination},
 };
 use syntax::normalise;
 use table::spill::{RecordCursor, RowStore};
 
-use super::{
-    SessionHost,
-    nested_reads::{invalidate_shared_snapshot, is_read_only_query},
-};
+use super::{SessionHost, nested_reads::is_read_only_query, shared_snapshot::invalidate_shared_snapshot};
 use crate::{
     plan::StatementPlan,
     session::{
@@ -124,6 +125,23 @@ impl SessionHost<'_> {
         })
     }
 
+    /// Starts a query of a function. A read that has waited for a partition's lock gets a snapshot from after the wait.
+    fn start_nested_query(
+        &self,
+        session: &mut Session,
+        query: &Arc<CachedQuery>,
+        parameters: &[Value],
+        scope: &CallScope,
+        mut options: QueryOptions,
+    ) -> SqlResult<RunningQuery> {
+        let mut query = Arc::clone(query);
+        let plan = session.plan_and_lock_partitions(&mut query, parameters, &options)?;
+        if !plan.locks.is_empty() {
+            options.reader = self.reader_for_nested_query(session, &query, scope)?;
+        }
+        session.start_query(&query, parameters.to_vec(), QueryOptions { plan: Some(plan), ..options })
+    }
+
     /// Runs `work`, which locks, starts or continues `query`, on behalf of a function.
     fn with_session_for_query<T>(
         &self,
@@ -162,12 +180,19 @@ impl SessionHost<'_> {
 
 impl StatementHost for SessionHost<'_> {
     fn catalog(&self) -> pg::Result<Arc<dyn Catalog>> {
-        Ok(self.catalog_seen_by_functions().shared())
+        Ok(self.catalog_seen_by_functions())
+    }
+
+    fn has_authority(&self, authority: &Arc<dyn Authority>) -> bool {
+        let is_same = |catalog: &Arc<CatalogSnapshot>| std::ptr::addr_eq(Arc::as_ptr(catalog), Arc::as_ptr(authority));
+        if self.is_in_rewrite_trigger() {
+            return is_same(&self.introspection_catalog());
+        }
+        self.with_catalog_seen_by_functions(is_same)
     }
 
     fn described_catalog(&self) -> Option<Arc<dyn Catalog>> {
-        let described = self.introspection_catalog();
-        (!Arc::ptr_eq(&described, &self.catalog_seen_by_functions())).then(|| described.shared())
+        self.is_in_rewrite_trigger().then(|| self.introspection_catalog() as Arc<dyn Catalog>)
     }
 
     fn is_valid(&self, statement: &NestedStatement, accepts_older: bool) -> pg::Result<bool> {
@@ -204,7 +229,7 @@ impl StatementHost for SessionHost<'_> {
                 may_commit: self.scope.may_commit,
                 ..self.nested_query_options(session, statement, scope)?
             };
-            let mut running = session.start_query(query, parameters.to_vec(), options)?;
+            let mut running = self.start_nested_query(session, query, parameters, scope, options)?;
             // After many INSERTs, their uniqueness checks are collected and run as one batch.
             running.executor.state.writes.may_carry_keys = self.may_postpone_unique_checks(query);
             running.fetch_rows(session, |executor, _| {
@@ -229,7 +254,7 @@ impl StatementHost for SessionHost<'_> {
         let demand = if query.statement().locks_rows() { Demand::About(1) } else { Demand::All };
         self.with_session_for_query(query, |session| {
             let options = QueryOptions { demand, ..self.nested_query_options(session, statement, scope)? };
-            let running = session.start_query(query, parameters.to_vec(), options)?;
+            let running = self.start_nested_query(session, query, parameters, scope, options)?;
             // The query is resumed later, but must see the tables as they are now.
             if !query.locks.is_empty() {
                 running.pin_snapshot(session)?;
@@ -327,7 +352,7 @@ impl StatementHost for SessionHost<'_> {
             // A cursor that locks rows locks only those that are fetched.
             let demand = if query.locks_rows { Demand::About(1) } else { Demand::All };
             let options = QueryOptions { demand, ..self.nested_query_options(session, statement, scope)? };
-            let running = session.start_query(query.for_cursor(), parameters.to_vec(), options)?;
+            let running = self.start_nested_query(session, query.for_cursor(), parameters, scope, options)?;
             session.open_cursor(name.to_owned(), running, scroll, portal_plan)
         })
     }
@@ -336,7 +361,7 @@ impl StatementHost for SessionHost<'_> {
         let NestedStatementPlans { query, portal_plan, .. } = self.get_or_create_nested_plans(statement)?;
         self.with_session_for_query(query, |session| {
             let options = self.nested_query_options(session, statement, scope)?;
-            let running = session.start_query(query, parameters.to_vec(), options)?;
+            let running = self.start_nested_query(session, query, parameters, scope, options)?;
             let name = session.state.portals.new_cursor_name();
 
             // The loop's cursor only moves forward, and its body must not close it.

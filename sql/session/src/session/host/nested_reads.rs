@@ -1,52 +1,34 @@
 //! The snapshots of the statements that functions run.
 //!
 //! At READ COMMITTED each statement of a VOLATILE function sees the commits before its start, which costs a request to
-//! PD. Consecutive reads share one snapshot instead, as long as the session has learnt nothing about other sessions in
-//! between. That cannot be told from a function that has run faster. They also share a read barrier, so this node's
-//! replicas answer, and a loop of reads needs no round trips.
+//! PD. Consecutive reads share one snapshot instead, at first that of the client's query, as long as the session has
+//! learnt nothing about other sessions in between. That cannot be told from a function that has run faster. The reads
+//! also share a read barrier, so this node's replicas answer, and a loop of reads needs no round trips.
 
-use std::{
-    cell::{Cell, RefCell},
-    sync::Arc,
-    time::Duration,
-};
+use std::cell::RefCell;
 
-use catalog::{CatalogSnapshot, error::SqlResult};
+use catalog::error::SqlResult;
 use executor::plan_cache::CachedQuery;
-use kv::{Instant, ReadBarrier};
+use kv::ReadBarrier;
 use pg::{CallScope, call_scope::SnapshotChoice};
 use table::reader::Reader;
 
-use super::SessionHost;
+use super::{
+    SessionHost,
+    shared_snapshot::{SessionKnowledge, SharedSnapshot},
+};
 use crate::session::Session;
-
-/// How long reads may share a snapshot. A loop that polls a table without sleeping sees a commit at most this much
-/// later. A new snapshot costs about three round trips, until the own replicas can serve it.
-const SHARED_SNAPSHOT_LIFETIME: Duration = Duration::from_millis(50);
-
-thread_local! {
-    /// The number of calls of [`invalidate_shared_snapshot`] on this session's thread.
-    static OBSERVATIONS: Cell<u64> = const { Cell::new(0) };
-}
-
-/// Records that the session may learn something about other sessions or the time: it takes a lock, draws from a
-/// sequence, or reads a clock or a system table. Later statements of its functions then get a new snapshot.
-pub(crate) fn invalidate_shared_snapshot() {
-    OBSERVATIONS.set(OBSERVATIONS.get() + 1);
-}
 
 /// Returns whether a query neither changes nor locks rows.
 pub(crate) fn is_read_only_query(query: &CachedQuery) -> bool {
     !query.writes && !query.locks_rows
 }
 
-/// The snapshot of a function's last read, with the state of the session when it was taken.
-struct SharedSnapshot {
-    reader: Reader,
-    expires_at: Instant,
-    catalog: Arc<CatalogSnapshot>,
-    invalidation_count: u64,
-    table_lock_count_at_snapshot: usize,
+impl Session {
+    /// Returns what the session knows of the others now.
+    pub(crate) fn knowledge(&self) -> SessionKnowledge {
+        SessionKnowledge::new(self.gateway.config().clock.now(), self.snapshot(), &self.state.transaction.fence)
+    }
 }
 
 /// The snapshots that the functions of one statement have read at.
@@ -89,33 +71,22 @@ impl SessionHost<'_> {
         }))
     }
 
+    /// Offers the snapshot of the running query to the first read of its functions.
+    pub(crate) fn share_snapshot(&self, snapshot: Box<SharedSnapshot>) {
+        self.nested_reads.shared_snapshot.replace(Some(snapshot));
+    }
+
     /// Returns a reader at the shared snapshot if that is still good, and otherwise at a new one.
     fn shared_snapshot_reader(&self, session: &mut Session) -> SqlResult<Reader> {
-        let now = self.statement_guard.clock.now();
-        let catalog = session.snapshot();
-        let table_locks = session.state.transaction.fence.place();
-
-        // The snapshot is still good if the session has since observed nothing of others, locked no table and kept its
-        // catalog.
+        let knowledge = session.knowledge();
         if let Some(shared) = &*self.nested_reads.shared_snapshot.borrow()
-            && now < shared.expires_at
-            && (shared.invalidation_count, shared.table_lock_count_at_snapshot) == (OBSERVATIONS.get(), table_locks)
-            && Arc::ptr_eq(&shared.catalog, &catalog)
+            && shared.is_valid(&knowledge)
         {
             return Ok(shared.reader.clone());
         }
 
         let reader = self.statement_guard.block_on(session.transaction().reader())??;
-        let expires = now + SHARED_SNAPSHOT_LIFETIME;
-        let observations = OBSERVATIONS.get();
-        let shared = SharedSnapshot {
-            reader: reader.clone(),
-            expires_at: expires,
-            catalog,
-            invalidation_count: observations,
-            table_lock_count_at_snapshot: table_locks,
-        };
-        self.nested_reads.shared_snapshot.replace(Some(Box::new(shared)));
+        self.share_snapshot(Box::new(SharedSnapshot { reader: reader.clone(), knowledge }));
         Ok(reader)
     }
 }

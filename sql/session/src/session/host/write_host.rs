@@ -122,7 +122,7 @@ impl WriteBackend for SessionHost<'_> {
 
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
         // The action reads the newest rows, so later reads of the statement's functions need a new snapshot.
-        super::nested_reads::invalidate_shared_snapshot();
+        super::shared_snapshot::invalidate_shared_snapshot();
         let mut session = self.session.borrow_mut();
         // The action runs as the owner of the child table.
         let depth = session.state.settings.frame_depth();

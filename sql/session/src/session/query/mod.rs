@@ -37,7 +37,7 @@ use table::reader::Reader;
 
 use super::{
     Session,
-    host::{HostScope, SessionHost},
+    host::{HostScope, SessionHost, nested_reads::is_read_only_query, shared_snapshot::SharedSnapshot},
     transaction::serializable::add_enums_to_read_set,
 };
 
@@ -230,7 +230,7 @@ impl Session {
 
     /// Plans a query and locks the partitions that it scans. If one of these has changed during a wait, the query is
     /// planned again.
-    fn plan_and_lock_partitions(
+    pub(super) fn plan_and_lock_partitions(
         &mut self,
         query: &mut Arc<CachedQuery>,
         parameters: &[Value],
@@ -280,10 +280,21 @@ impl Session {
             self.check_not_rewritten_since(reader, &plan.scanned)?;
         }
 
+        let shares_snapshot = options.is_fetched_at_once
+            && options.view.is_none()
+            && is_read_only_query(&query)
+            && query.statement().calls_users();
+        let mut shared_snapshot = None;
         let reader = self.guard().block_on(async {
             let mut reader = match options.reader.take() {
                 Some(reader) => reader,
-                None => self.transaction().reader_with_read_view(options.view.take()).await?.as_statement(),
+                None => {
+                    let knowledge = shares_snapshot.then(|| self.knowledge());
+                    let reader = self.transaction().reader_with_read_view(options.view.take()).await?;
+                    shared_snapshot =
+                        knowledge.map(|knowledge| Box::new(SharedSnapshot { reader: reader.clone(), knowledge }));
+                    reader.as_statement()
+                }
             };
 
             // Snapshots are normally taken at the first read. Take it now if the query calls a function that may wait,
@@ -318,6 +329,7 @@ impl Session {
             query,
             executor,
             reader,
+            shared_snapshot,
             initial_catalog: plan.has_system_scan.then(|| self.snapshot()),
             caller_context: scope,
             allows_transaction_control: may_commit,
@@ -354,7 +366,7 @@ impl RunningQuery {
         session: &mut Session,
         work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let RunningQuery { query, executor, reader, initial_catalog, caller_context, .. } = self;
+        let RunningQuery { query, executor, reader, shared_snapshot, initial_catalog, caller_context, .. } = self;
         session.statement.active_queries.push(Arc::clone(query));
 
         let scope = HostScope {
@@ -364,8 +376,12 @@ impl RunningQuery {
             call: caller_context,
             may_commit: self.allows_transaction_control,
         };
-        let result =
-            session.with_runtime(query.statement().catalog(), scope, |host, runtime| work(executor, host, runtime));
+        let result = session.with_runtime(query.statement().catalog(), scope, |host, runtime| {
+            if let Some(snapshot) = shared_snapshot.take() {
+                host.share_snapshot(snapshot);
+            }
+            work(executor, host, runtime)
+        });
 
         session.statement.active_queries.pop();
         result

@@ -349,6 +349,7 @@ impl Session {
             let options = QueryOptions {
                 plan: plan.take(),
                 view: view.take(),
+                is_fetched_at_once: !is_paged && portal.cursor.is_none(),
                 demand,
                 may_commit: single && statement.tag.is_some(),
                 scope: statement.stored_rows.as_ref().map(|rows| rows.scope()).unwrap_or_default(),

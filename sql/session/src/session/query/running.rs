@@ -12,7 +12,7 @@ use pg::CallScope;
 use planner::{advice::Steering, plan::Plan};
 use table::reader::Reader;
 
-use crate::session::{audit::AuditAs, cursor::scroll::CursorRows};
+use crate::session::{audit::AuditAs, cursor::scroll::CursorRows, host::shared_snapshot::SharedSnapshot};
 
 /// Options for running a query. By default it takes its own snapshot and is read to its end.
 #[derive(Default)]
@@ -21,6 +21,8 @@ pub(crate) struct QueryOptions {
     pub reader: Option<Reader>,
     /// The transaction as it was when the statement began, if something may have written since.
     pub view: Option<kv::Txn>,
+    /// Whether the first rows are fetched at once, so that the query's functions may read at its snapshot.
+    pub is_fetched_at_once: bool,
     /// Whether the query takes a fresh snapshot at every isolation level, as a foreign key's action does.
     pub reads_latest: bool,
     /// The enclosing function and trigger calls.
@@ -50,6 +52,8 @@ pub struct RunningQuery {
     pub executor: Executor,
     /// The query's view of the tables.
     pub(super) reader: Reader,
+    /// The same snapshot for the query's functions, until its first rows are fetched.
+    pub(super) shared_snapshot: Option<Box<SharedSnapshot>>,
     /// The catalog at the query's start, if the query scans a system table.
     pub(super) initial_catalog: Option<Arc<CatalogSnapshot>>,
     pub(super) caller_context: CallScope,

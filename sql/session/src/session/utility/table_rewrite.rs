@@ -96,6 +96,11 @@ impl StatementState {
         frames.filter(|frame| frame.event == Some(DdlEvent::TableRewrite)).map(|frame| &frame.rewrites)
     }
 
+    /// Returns whether a `table_rewrite` trigger is running.
+    pub(crate) fn is_in_rewrite_trigger(&self) -> bool {
+        self.running_rewrite_trigger_events().next().is_some()
+    }
+
     /// Returns the catalog that system tables and built-in functions describe. That is the session's `catalog`, except
     /// that a `table_rewrite` trigger sees the new definitions of its command.
     pub(crate) fn catalog_for_system_tables(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {

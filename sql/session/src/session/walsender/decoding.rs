@@ -8,7 +8,7 @@ use replication::{ChangeSource, Decoder, Lsn, Output, OutputOptions, OutputSetti
 
 use crate::session::{
     SessionView,
-    host::{SessionHost, nested_reads::invalidate_shared_snapshot},
+    host::{SessionHost, shared_snapshot::invalidate_shared_snapshot},
 };
 
 /// Creates a decoder for the commits at or after `start` in the session's database. It keeps the settings that the

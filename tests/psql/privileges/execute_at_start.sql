@@ -1,0 +1,34 @@
+-- EXECUTE is checked when a query begins, for the role that begins it.
+CREATE ROLE fetcher;
+CREATE FUNCTION secret(n int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN n; END';
+CREATE FUNCTION indirect(n int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT secret(n) FROM generate_series(1, 1)); END';
+CREATE FUNCTION open_secrets() RETURNS refcursor SECURITY DEFINER LANGUAGE plpgsql AS $$
+    DECLARE c refcursor := 'secrets'; BEGIN OPEN c FOR SELECT secret(n) FROM generate_series(1, 2) n; RETURN c; END $$;
+REVOKE EXECUTE ON FUNCTION secret FROM PUBLIC;
+\set VERBOSITY terse
+BEGIN;
+SET LOCAL ROLE fetcher;
+SELECT open_secrets();
+FETCH ALL secrets;
+SELECT secret(3);
+ROLLBACK;
+-- The body of a function that the cursor calls runs as the role that fetches.
+BEGIN;
+DECLARE both_ways CURSOR FOR SELECT secret(1), indirect(2);
+SET LOCAL ROLE fetcher;
+FETCH both_ways;
+ROLLBACK;
+-- A statement that was prepared before a REVOKE is checked at each execution.
+GRANT EXECUTE ON FUNCTION secret TO fetcher;
+SET ROLE fetcher;
+PREPARE call_secret AS SELECT secret(4);
+EXECUTE call_secret;
+SELECT secret(5), indirect(6);
+RESET ROLE;
+REVOKE EXECUTE ON FUNCTION secret FROM fetcher;
+SET ROLE fetcher;
+EXECUTE call_secret;
+SELECT secret(5), indirect(6);
+SELECT indirect(6);
+RESET ROLE;
+DROP ROLE fetcher;
