@@ -141,7 +141,6 @@ impl Analyzer<'_> {
         let mut called = statement.function_oids().iter().chain(&of_tables);
         let refusal = refusal.or_else(|| called.find_map(|function| authority?.check_execute(*function).err()));
         statement.privilege_error = refusal;
-        statement.has_user = authority.is_some();
         statement.mentions = mentions;
 
         let dependencies = BTreeSet::from_iter(self.lookups.borrow().found().map(|(_, oid)| oid));

@@ -123,7 +123,6 @@ impl Statement {
             types,
             catalog: Arc::clone(catalog),
             privilege_error: None,
-            has_user: false,
             mentions: Vec::new(),
             dependencies: Vec::new(),
             query,

@@ -295,10 +295,10 @@ impl<'a> Runtime<'a> {
         self.host.authority().or_else(|| self.session_snapshot.user.authority.clone())
     }
 
-    /// Returns whether this is the runtime of a query that was allowed to call `function` when it began. As in
-    /// PostgreSQL, that lasts until its end, also if another role fetches from its cursor.
+    /// Returns whether this is the runtime of a cursor that was allowed to call `function` when it was opened. As in
+    /// PostgreSQL, that lasts until its end, also if another role fetches from it.
     pub fn is_call_granted(&self, function: u32) -> bool {
-        self.scope.is_none() && self.host.is_call_granted_to_query(function)
+        self.scope.is_none() && self.host.is_call_granted_to_cursor(function)
     }
 
     /// The context of the function body or statement that this runtime runs.

@@ -25,8 +25,6 @@ pub struct Statement {
     pub(crate) collations: Vec<(Option<crate::collation::Collation>, bool)>,
     /// The error for a privilege that the user lacks. As in PostgreSQL, it is raised on execution, not on preparation.
     pub privilege_error: Option<Error>,
-    /// Whether analysis has checked a user's privileges at all.
-    pub has_user: bool,
     /// The relations whose privileges are checked. Unlike `query`, they include the views that a write passes through.
     pub mentions: Vec<RelationMention>,
     /// The oids of the user-defined objects and tables that analysis has found.

@@ -1,4 +1,4 @@
--- EXECUTE is checked when a query begins, for the role that begins it.
+-- EXECUTE is checked when a cursor is opened, for the role that opens it.
 CREATE ROLE fetcher;
 CREATE FUNCTION secret(n int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN n; END';
 CREATE FUNCTION indirect(n int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT secret(n) FROM generate_series(1, 1)); END';
@@ -14,10 +14,18 @@ SELECT secret(3);
 ROLLBACK;
 -- The body of a function that the cursor calls runs as the role that fetches.
 BEGIN;
+DECLARE direct CURSOR FOR SELECT secret(1);
 DECLARE both_ways CURSOR FOR SELECT secret(1), indirect(2);
 SET LOCAL ROLE fetcher;
+FETCH direct;
 FETCH both_ways;
 ROLLBACK;
+-- A later query of a rule is checked for the role of its own start.
+CREATE TABLE ruled (role_name text);
+CREATE TABLE logged (n int);
+GRANT ALL ON ruled, logged TO fetcher;
+CREATE RULE log AS ON INSERT TO ruled DO ALSO INSERT INTO logged VALUES (secret(1));
+INSERT INTO ruled VALUES (set_config('role', 'fetcher', true));
 -- A statement that was prepared before a REVOKE is checked at each execution.
 GRANT EXECUTE ON FUNCTION secret TO fetcher;
 SET ROLE fetcher;
@@ -31,4 +39,5 @@ EXECUTE call_secret;
 SELECT secret(5), indirect(6);
 SELECT indirect(6);
 RESET ROLE;
+DROP TABLE ruled, logged;
 DROP ROLE fetcher;

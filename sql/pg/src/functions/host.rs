@@ -158,8 +158,8 @@ pub trait Host {
     fn note_call(&self, _function: u32) -> Result<()> {
         Ok(())
     }
-    /// Returns [`Statement::is_granted_call_of`](crate::Statement::is_granted_call_of) for the running query.
-    fn is_call_granted_to_query(&self, _function: u32) -> bool {
+    /// Returns whether the running query is a cursor's, names `function`, and was opened by a role that could execute it.
+    fn is_call_granted_to_cursor(&self, _function: u32) -> bool {
         false
     }
     /// Called before a trigger or an event trigger runs a user's function. Fails with 42501 if it must not.

@@ -29,11 +29,6 @@ impl Statement {
         self.privilege_error.clone().map_or(Ok(()), Err)
     }
 
-    /// Returns whether the statement itself calls `function`, and its user was found to have the privileges for all of it.
-    pub fn is_granted_call_of(&self, function: u32) -> bool {
-        self.has_user && self.privilege_error.is_none() && self.function_oids().contains(&function)
-    }
-
     /// Returns the statement's analysed query tree.
     pub fn query(&self) -> &Query {
         &self.query

@@ -6,6 +6,8 @@ mod check;
 #[cfg(feature = "sql")]
 mod fixture;
 #[cfg(feature = "sql")]
+mod function_snapshots;
+#[cfg(feature = "sql")]
 mod handover;
 #[cfg(feature = "sql")]
 mod leader_reads;

@@ -194,8 +194,8 @@ impl pg::Host for SessionHost<'_> {
         }
     }
 
-    fn is_call_granted_to_query(&self, function: u32) -> bool {
-        self.scope.query.is_some_and(|query| query.statement().is_granted_call_of(function))
+    fn is_call_granted_to_cursor(&self, function: u32) -> bool {
+        self.scope.granted_functions.contains(&function)
     }
 
     fn check_trigger_call(&self, function: u32) -> pg::Result<()> {

@@ -57,11 +57,20 @@ pub struct HostScope<'a> {
     pub call: &'a CallScope,
     /// Whether COMMIT is allowed: the query is a CALL or DO outside of a transaction block.
     pub may_commit: bool,
+    /// For a cursor: those of its functions that the role which opened it could execute then.
+    pub granted_functions: &'a [u32],
 }
 
 impl Default for HostScope<'_> {
     fn default() -> Self {
-        HostScope { query: None, reader: None, initial_catalog: None, call: CallScope::top_level(), may_commit: false }
+        HostScope {
+            query: None,
+            reader: None,
+            initial_catalog: None,
+            call: CallScope::top_level(),
+            may_commit: false,
+            granted_functions: &[],
+        }
     }
 }
 

@@ -230,6 +230,9 @@ impl StatementHost for SessionHost<'_> {
                 ..self.nested_query_options(session, statement, scope)?
             };
             let mut running = self.start_nested_query(session, query, parameters, scope, options)?;
+            if query.statement().calls_users() {
+                running.shared_snapshot = self.shared_snapshot();
+            }
             // After many INSERTs, their uniqueness checks are collected and run as one batch.
             running.executor.state.writes.may_carry_keys = self.may_postpone_unique_checks(query);
             running.fetch_rows(session, |executor, _| {
@@ -352,7 +355,8 @@ impl StatementHost for SessionHost<'_> {
             // A cursor that locks rows locks only those that are fetched.
             let demand = if query.locks_rows { Demand::About(1) } else { Demand::All };
             let options = QueryOptions { demand, ..self.nested_query_options(session, statement, scope)? };
-            let running = self.start_nested_query(session, query.for_cursor(), parameters, scope, options)?;
+            let mut running = self.start_nested_query(session, query.for_cursor(), parameters, scope, options)?;
+            running.grant_functions(session);
             session.open_cursor(name.to_owned(), running, scroll, portal_plan)
         })
     }

@@ -15,7 +15,7 @@ use table::reader::Reader;
 
 use super::{
     SessionHost,
-    shared_snapshot::{SessionKnowledge, SharedSnapshot},
+    shared_snapshot::{SessionKnowledge, SharedSnapshot, invalidate_shared_snapshot},
 };
 use crate::session::Session;
 
@@ -76,15 +76,22 @@ impl SessionHost<'_> {
         self.nested_reads.shared_snapshot.replace(Some(snapshot));
     }
 
+    /// Returns the shared snapshot, for the functions that a function's query calls in turn.
+    pub(super) fn shared_snapshot(&self) -> Option<Box<SharedSnapshot>> {
+        self.nested_reads.shared_snapshot.borrow().clone()
+    }
+
     /// Returns a reader at the shared snapshot if that is still good, and otherwise at a new one.
     fn shared_snapshot_reader(&self, session: &mut Session) -> SqlResult<Reader> {
-        let knowledge = session.knowledge();
         if let Some(shared) = &*self.nested_reads.shared_snapshot.borrow()
-            && shared.is_valid(&knowledge)
+            && shared.is_valid(&session.knowledge())
         {
             return Ok(shared.reader.clone());
         }
 
+        // The calling functions must not go back to an older snapshot afterwards.
+        invalidate_shared_snapshot();
+        let knowledge = session.knowledge();
         let reader = self.statement_guard.block_on(session.transaction().reader())??;
         self.share_snapshot(Box::new(SharedSnapshot { reader: reader.clone(), knowledge }));
         Ok(reader)

@@ -22,6 +22,7 @@ pub(crate) fn invalidate_shared_snapshot() {
 }
 
 /// What a session knows of the others at one moment.
+#[derive(Clone)]
 pub(crate) struct SessionKnowledge {
     time: Instant,
     catalog: Arc<CatalogSnapshot>,
@@ -44,6 +45,7 @@ impl SessionKnowledge {
 }
 
 /// A snapshot that the next read of a function may use.
+#[derive(Clone)]
 pub(crate) struct SharedSnapshot {
     pub reader: Reader,
     /// What the session knew before the snapshot's timestamp was requested.

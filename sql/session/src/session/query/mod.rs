@@ -27,7 +27,7 @@ use executor::{
     Executor,
     plan_cache::{CachedPlan, CachedQuery, PlanMaker, PlanSettings},
 };
-use pg::{Runtime, Value};
+use pg::{Runtime, Value, authority::Authority};
 use planner::{
     PlanRequest,
     plan::{ColumnarMode, Plan},
@@ -333,6 +333,7 @@ impl Session {
             initial_catalog: plan.has_system_scan.then(|| self.snapshot()),
             caller_context: scope,
             allows_transaction_control: may_commit,
+            granted_functions: Vec::new(),
             row_count: 0,
             is_exhausted: false,
             deferred_error: None,
@@ -360,13 +361,30 @@ impl RunningQuery {
         Ok(session.guard().block_on(self.reader.main().read_ts())?.map(drop)?)
     }
 
+    /// Lets a cursor call the functions that it names and the current user may execute, whoever fetches from it.
+    pub(super) fn grant_functions(&mut self, session: &Session) {
+        let catalog = session.snapshot();
+        let functions = self.query.statement().function_oids().iter().copied();
+        self.granted_functions =
+            functions.filter(|oid| pg::oids::is_user_defined(*oid) && catalog.check_execute(*oid).is_ok()).collect();
+    }
+
     /// Runs `work` with a query's executor. The query is listed in `active_queries` meanwhile.
     pub(super) fn with_executor<T>(
         &mut self,
         session: &mut Session,
         work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let RunningQuery { query, executor, reader, shared_snapshot, initial_catalog, caller_context, .. } = self;
+        let RunningQuery {
+            query,
+            executor,
+            reader,
+            shared_snapshot,
+            initial_catalog,
+            caller_context,
+            granted_functions,
+            ..
+        } = self;
         session.statement.active_queries.push(Arc::clone(query));
 
         let scope = HostScope {
@@ -375,6 +393,7 @@ impl RunningQuery {
             initial_catalog: initial_catalog.as_ref(),
             call: caller_context,
             may_commit: self.allows_transaction_control,
+            granted_functions,
         };
         let result = session.with_runtime(query.statement().catalog(), scope, |host, runtime| {
             if let Some(snapshot) = shared_snapshot.take() {

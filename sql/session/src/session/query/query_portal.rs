@@ -357,6 +357,9 @@ impl Session {
                 ..QueryOptions::default()
             };
             let mut running = self.start_query(portal.query_to_run(query), parameters, options)?;
+            if portal.cursor.is_some() && statement.is_streamed() {
+                running.grant_functions(self);
+            }
 
             // A plain query computes its rows as they are fetched. If the client fetches in parts, its snapshot is
             // fixed now.

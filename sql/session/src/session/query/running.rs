@@ -53,11 +53,13 @@ pub struct RunningQuery {
     /// The query's view of the tables.
     pub(super) reader: Reader,
     /// The same snapshot for the query's functions, until its first rows are fetched.
-    pub(super) shared_snapshot: Option<Box<SharedSnapshot>>,
+    pub(crate) shared_snapshot: Option<Box<SharedSnapshot>>,
     /// The catalog at the query's start, if the query scans a system table.
     pub(super) initial_catalog: Option<Arc<CatalogSnapshot>>,
     pub(super) caller_context: CallScope,
     pub(super) allows_transaction_control: bool,
+    /// See `HostScope::granted_functions`.
+    pub(super) granted_functions: Vec<u32>,
     /// The number of rows returned so far.
     pub(super) row_count: u64,
     pub(super) is_exhausted: bool,
