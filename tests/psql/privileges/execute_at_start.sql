@@ -20,6 +20,17 @@ SET LOCAL ROLE fetcher;
 FETCH direct;
 FETCH both_ways;
 ROLLBACK;
+-- A loop and a function that returns a set go on after a change of role.
+BEGIN;
+DO $$ DECLARE r record; BEGIN FOR r IN SELECT secret(n) FROM generate_series(1, 3000) n LOOP SET LOCAL ROLE fetcher; END LOOP; END $$;
+RESET ROLE;
+CREATE FUNCTION secrets() RETURNS SETOF int LANGUAGE sql AS 'SELECT secret(n) FROM generate_series(1, 3000) n';
+DECLARE of_set CURSOR FOR SELECT secrets();
+FETCH of_set;
+SET LOCAL ROLE fetcher;
+MOVE 2998 of_set;
+FETCH of_set;
+ROLLBACK;
 -- A later query of a rule is checked for the role of its own start.
 CREATE TABLE ruled (role_name text);
 CREATE TABLE logged (n int);

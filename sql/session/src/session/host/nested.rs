@@ -257,7 +257,8 @@ impl StatementHost for SessionHost<'_> {
         let demand = if query.statement().locks_rows() { Demand::About(1) } else { Demand::All };
         self.with_session_for_query(query, |session| {
             let options = QueryOptions { demand, ..self.nested_query_options(session, statement, scope)? };
-            let running = self.start_nested_query(session, query, parameters, scope, options)?;
+            let mut running = self.start_nested_query(session, query, parameters, scope, options)?;
+            running.grant_functions(session);
             // The query is resumed later, but must see the tables as they are now.
             if !query.locks.is_empty() {
                 running.pin_snapshot(session)?;
@@ -365,7 +366,8 @@ impl StatementHost for SessionHost<'_> {
         let NestedStatementPlans { query, portal_plan, .. } = self.get_or_create_nested_plans(statement)?;
         self.with_session_for_query(query, |session| {
             let options = self.nested_query_options(session, statement, scope)?;
-            let running = self.start_nested_query(session, query, parameters, scope, options)?;
+            let mut running = self.start_nested_query(session, query, parameters, scope, options)?;
+            running.grant_functions(session);
             let name = session.state.portals.new_cursor_name();
 
             // The loop's cursor only moves forward, and its body must not close it.

@@ -361,8 +361,13 @@ impl RunningQuery {
         Ok(session.guard().block_on(self.reader.main().read_ts())?.map(drop)?)
     }
 
-    /// Lets a cursor call the functions that it names and the current user may execute, whoever fetches from it.
+    /// Lets a query that is read in parts call the functions that it names and the current user may execute, whoever
+    /// fetches from it.
     pub(super) fn grant_functions(&mut self, session: &Session) {
+        if !self.query.statement().calls_users() {
+            return;
+        }
+
         let catalog = session.snapshot();
         let functions = self.query.statement().function_oids().iter().copied();
         self.granted_functions =

@@ -357,14 +357,12 @@ impl Session {
                 ..QueryOptions::default()
             };
             let mut running = self.start_query(portal.query_to_run(query), parameters, options)?;
-            if portal.cursor.is_some() && statement.is_streamed() {
-                running.grant_functions(self);
-            }
 
             // A plain query computes its rows as they are fetched. If the client fetches in parts, its snapshot is
             // fixed now.
             if statement.is_streamed() {
                 if is_paged {
+                    running.grant_functions(self);
                     running.pin_snapshot(self)?;
                 } else if portal.accepts_columnar_batches(statement) {
                     self.start_columnar_query(&mut running, portal)?;
