@@ -269,7 +269,8 @@ async fn the_pool_applies_the_writes_of_each_region_in_order() {
     let count_up = async |region: &Region, key: &str| {
         cluster.hand_over(region, pooled_store).await;
         let target = target(region);
-        let writes = (1..=500).map(|count| {
+        // All regions together stay below five memtables, where flow control refuses writes until a flush ends.
+        let writes = (1..=120).map(|count| {
             // Each tenth write is heavy, and must neither overtake the pool nor be overtaken.
             let padding = if count % 10 == 0 { " ".repeat(LARGE_VALUE_BYTES) } else { String::new() };
             pooled_store.propose(&target, put(key, &format!("{count}{padding}")))
@@ -280,7 +281,7 @@ async fn the_pool_applies_the_writes_of_each_region_in_order() {
     let values =
         futures::future::join_all(regions.iter().zip(["a", "i", "x"]).map(|(region, key)| count_up(region, key)));
     for value in values.await {
-        assert_eq!(value.trim_ascii(), b"500");
+        assert_eq!(value.trim_ascii(), b"120");
     }
 }
 
