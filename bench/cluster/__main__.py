@@ -7,6 +7,7 @@
     clients     throughput with 512 clients ÷ the best with fewer
     queue       the rate of a job queue or a counter with many dead rows ÷ its initial rate, also beside an open
                 snapshot
+    retention   the rate of a job queue and of TPC-C with a long past ÷ that with a short one
     gateways    clients on all three nodes ÷ PostgreSQL with two standbys
     tpcc        TPC-C through three nodes ÷ PostgreSQL with two standbys, and the latency of each statement
 
@@ -20,7 +21,7 @@ import signal
 import sys
 import tempfile
 
-from bench.cluster import job_queue, overload, throughput, tpcc
+from bench.cluster import job_queue, overload, retention, throughput, tpcc
 from tests.harness.arguments import positive
 from tests.harness.report import Report
 
@@ -30,6 +31,7 @@ PARTS = {
     "truncates": (overload.truncates, 60, ()),
     "clients": (throughput.clients, 5, throughput.KINDS),
     "queue": (job_queue.queue, 3, job_queue.KINDS),
+    "retention": (retention.retention, 60, retention.KINDS),
     "gateways": (throughput.gateways, 3, throughput.KINDS),
     "tpcc": (tpcc.tpcc, 20, ()),
 }
@@ -74,6 +76,7 @@ def arguments():
     parser.add_argument(
         "--warm-up", type=positive, default=10, help="seconds of load in which caches fill and PD moves leaders"
     )
+    parser.add_argument("--retention", type=positive, default=3600, help="retention: the longer one, in seconds")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
     if unknown := set(options.kinds or ()) - {kind for part in options.parts for kind in PARTS[part][2]}:

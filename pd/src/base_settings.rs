@@ -72,7 +72,7 @@ mod tests {
     fn no_flag_shortens_the_retention() {
         for (stored, flags, expected) in [
             ("-", "1s 1s 1s", "1s 1s"),
-            ("-", "1s - 1s", "10min 10min"),
+            ("-", "1s - 1s", "1h 1h"),
             ("-", "1s ? ?", "1s -"),
             ("-", "7d ? -", "7d 7d"),
             ("7d", "- - -", "7d 7d"),

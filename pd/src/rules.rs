@@ -58,9 +58,9 @@ pub struct GcRules {
 /// How long garbage collection must keep the evidence that a transaction committed, in ms. A client that lost the
 /// response to its commit keeps asking for the outcome for nearly this long.
 pub const COMMIT_MEMORY_MS: u64 = 24_000;
-/// The default time for which old row versions are kept. Ten minutes let a user read the data from before a recent
+/// The default time for which old row versions are kept. An hour lets a user notice and undo a
 /// mistake, while frequently updated rows do not pile up too many versions.
-pub const GC_RETENTION_MS: u64 = 10 * 60 * 1_000;
+pub const GC_RETENTION_MS: u64 = 60 * 60 * 1_000;
 /// The GC safe point advances this many times per retention period. That is deliberately rare, because each advance
 /// checks every region for old locks, which can wake hibernating regions.
 pub const GC_EVERY_PART: u64 = 2;

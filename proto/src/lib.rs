@@ -14,6 +14,7 @@ pub mod batch;
 pub mod clock_history;
 pub mod error;
 pub mod id;
+mod job;
 pub mod keyspace;
 pub mod placement;
 pub mod region;

@@ -81,7 +81,7 @@ impl Setting {
     const fn definition(self) -> Definition {
         use Kind::{Bytes, Count, Milliseconds, MillisecondsOrNever};
         let (name, kind, range, default) = match self {
-            Setting::GcRetention => ("flaredb.gc_retention", Milliseconds, SECOND_MS..=GC_RETENTION_MAX_MS, "10min"),
+            Setting::GcRetention => ("flaredb.gc_retention", Milliseconds, SECOND_MS..=GC_RETENTION_MAX_MS, "1h"),
             // The minimum is long enough for a restart, an election and a few lost heartbeats.
             Setting::DownAfter => ("flaredb.down_after", Milliseconds, 10 * SECOND_MS..=LONGEST_MS, "30min"),
             Setting::SplitSize => ("flaredb.split_size", Bytes, 1 << 20..=16 << 30, "96MB"),

@@ -57,6 +57,10 @@ pub enum Feature {
     StopLeases,
     /// The option `proxy` of a login rule.
     ProxyRules,
+    /// The records of durable jobs.
+    DurableJobs,
+    /// Storage that returns to the catalog after its drop, and the mark of a dropped note that rules this out.
+    Flashback,
 }
 
 impl Feature {
@@ -72,6 +76,8 @@ impl Feature {
             | Feature::XidLogs
             | Feature::NamedRows
             | Feature::ProxyRules
+            | Feature::DurableJobs
+            | Feature::Flashback
             | Feature::PausedJobs
             | Feature::StoredOperations
             | Feature::StopLeases
@@ -89,6 +95,8 @@ impl Feature {
             Feature::ClusterSettings => "a setting of the cluster",
             Feature::PlacedStorage => "placing new storage",
             Feature::ProxyRules => "the option proxy of a login rule",
+            Feature::DurableJobs => "pausing, resuming or cancelling a job",
+            Feature::Flashback => "FLASHBACK",
             Feature::PortSecret => "a secret between nodes",
             Feature::PasswordUnderTrust => "a password before that of a superuser",
             Feature::PastPrivilege => "the privilege to read the past",

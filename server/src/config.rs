@@ -214,7 +214,7 @@ pub struct PlacementOptions {
 #[derive(Args, Clone, Debug, Default)]
 pub struct ClusterOptions {
     /// The cluster's first flaredb.gc_retention: how long old versions of rows stay readable. Later the flag can only
-    /// lengthen it [default: 10min]
+    /// lengthen it [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| Setting::GcRetention.parse(text))]
     pub gc_retention: Option<u64>,
     /// The cluster's first flaredb.down_after: the silence after which a node's replicas are recreated elsewhere

@@ -29,7 +29,7 @@ from tests.harness.report import Report
 from tests.harness.systems import error_kind, flaredb
 
 MEMORY_MIB = 1024
-# With the default retention the first old version would be collected only after ten minutes.
+# With the default retention the first old version would be collected only after an hour.
 FLAGS = ["--memory", f"{MEMORY_MIB}MiB", "--gc-retention", "60"]
 HISTORIES = ("append", "bank")
 # Rate limits per second. They let all loads run on two cores, and keep the histories small enough to check.

@@ -25,6 +25,7 @@ FAULTS = (
     ("admin-api --minutes 1 --kills", 100),
     ("copies --runs 2 --seed {seed}", 80),
     ("damage --runs 5 --seed {seed}", 80),
+    ("flashback --histories 16 --seed {seed}", 150),
     ("large-writes --seconds 45 --restores 1 --seed {seed}", 150),
     ("maintenance --parts unnoticed --steps restart --idle 200 --kills 1", 150),
     ("maintenance --parts kills --rounds 2", 90),

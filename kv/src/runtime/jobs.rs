@@ -37,6 +37,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(2);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// The number of ended jobs that are remembered.
 const MAX_FINISHED_JOBS: usize = 100;
+/// The error of a job that was dropped before its end.
+const INTERRUPTED: &str = "the job was interrupted";
 
 /// The jobs of one node.
 pub struct JobScheduler {
@@ -69,13 +71,16 @@ impl JobScheduler {
     /// Registers a job. `key` is the first key that it works on, or empty. `total` is the amount of work, for example
     /// in regions or rows, or 0 if that is unknown.
     pub fn start(self: &Arc<Self>, kind: JobKind, key: Bytes, total: u64) -> Job {
+        let started_us = self.clock.wall_us();
+        self.register(JobStatus { kind: kind.into(), key, total, started_us, ..JobStatus::default() })
+    }
+
+    /// Registers a job that goes on from `status`. A durable one keeps its id.
+    pub fn register(self: &Arc<Self>, status: JobStatus) -> Job {
         let mut table = self.table.lock();
         table.last_id += 1;
         let id = table.last_id;
-        let started_us = self.clock.wall_us();
-        table
-            .active_jobs
-            .insert(id, JobStatus { id, kind: kind.into(), key, total, started_us, ..JobStatus::default() });
+        table.active_jobs.insert(id, JobStatus { id: if status.is_durable { status.id } else { id }, ..status });
         Job { scheduler: Arc::clone(self), id }
     }
 
@@ -86,32 +91,19 @@ impl JobScheduler {
     }
 }
 
-/// Returns whether the job `other` makes `new_job` unnecessary. That takes the same work on another node, which
-/// has begun first, or has succeeded less than `interval` ago.
-pub(crate) fn supersedes_new_job(other: &JobStatus, new_job: &JobStatus, interval: Duration) -> bool {
-    if other.store_id == new_job.store_id || other.kind != new_job.kind || other.key != new_job.key {
-        return false;
-    }
-    match other.state() {
-        JobState::Failed => false,
-        JobState::Succeeded => other.finished_us + interval.as_micros() as u64 > new_job.started_us,
-        // The other job is unfinished. It wins if it has done some work, or else by start time and store id.
-        _ => other.batches > 0 || (other.started_us, other.store_id) < (new_job.started_us, new_job.store_id),
-    }
-}
-
 impl Job {
     /// Returns the job's status. Its `store_id` is 0.
-    pub(crate) fn status(&self) -> JobStatus {
+    pub fn status(&self) -> JobStatus {
         self.scheduler.table.lock().active_jobs.get(&self.id).cloned().unwrap_or_default()
     }
 
-    /// Removes a job that has done no work, without an entry in the history.
-    pub(crate) fn remove_without_history(self) {
+    /// Removes the job without an entry in this node's history, because it goes on elsewhere or later.
+    pub fn remove_without_history(&self) {
         self.scheduler.table.lock().active_jobs.remove(&self.id);
     }
 
-    fn update_status(&self, change: impl FnOnce(&mut JobStatus)) {
+    /// Changes what the list of jobs shows.
+    pub fn update_status(&self, change: impl FnOnce(&mut JobStatus)) {
         if let Some(status) = self.scheduler.table.lock().active_jobs.get_mut(&self.id) {
             change(status);
         }
@@ -212,8 +204,11 @@ impl Drop for Job {
         let mut table = self.scheduler.table.lock();
         let Some(mut status) = table.active_jobs.remove(&self.id) else { return };
 
-        if status.state() != JobState::Succeeded {
+        if !status.has_ended() {
             status.set_state(JobState::Failed);
+            if status.last_error.is_empty() {
+                INTERRUPTED.clone_into(&mut status.last_error);
+            }
         }
         status.finished_us = self.scheduler.clock.wall_us();
 
@@ -294,19 +289,6 @@ mod tests {
     }
 
     #[test]
-    fn of_two_nodes_with_the_same_job_one_gives_way() {
-        let job = |store_id, started_us| JobStatus { store_id, started_us, ..JobStatus::default() };
-        let gives_way = |other: JobStatus| supersedes_new_job(&other, &job(2, 100), Duration::from_micros(50));
-        assert!(gives_way(job(3, 99)) && gives_way(job(1, 100)));
-        assert!(!gives_way(job(1, 101)) && !gives_way(job(3, 100)) && !gives_way(job(2, 99)));
-        assert!(gives_way(JobStatus { batches: 1, ..job(1, 101) }), "its clock is ahead");
-        assert!(!gives_way(JobStatus { key: Bytes::from_static(b"other"), ..job(1, 99) }));
-        let past_job = |state: JobState, finished_us| JobStatus { state: state.into(), finished_us, ..job(1, 0) };
-        assert!(gives_way(past_job(JobState::Succeeded, 60)));
-        assert!(!gives_way(past_job(JobState::Succeeded, 40)) && !gives_way(past_job(JobState::Failed, 60)));
-    }
-
-    #[test]
     fn the_history_tells_outcomes_and_is_bounded() {
         let scheduler = JobScheduler::new(Arc::<ManualClock>::default());
         let start = || scheduler.start(JobKind::OldLocks, Bytes::new(), 0);
@@ -322,6 +304,6 @@ mod tests {
         let jobs = scheduler.list();
         let last = Vec::from_iter(jobs[MAX_FINISHED_JOBS - 3..].iter().map(|job| (job.state(), &*job.last_error)));
         use proto::wire::JobState::*;
-        assert_eq!(last, [(Succeeded, ""), (Failed, "no quorum"), (Failed, ""), (Retrying, "no leader")]);
+        assert_eq!(last, [(Succeeded, ""), (Failed, "no quorum"), (Failed, INTERRUPTED), (Retrying, "no leader")]);
     }
 }

@@ -16,6 +16,5 @@ pub use driver::{
     CachedPage, CachedRead, Clock, EntryKeys, GatewayService, Pd, PdError, Reply, RowTest, Rpc, RpcError, ScanChunk,
     ScanSink, Spawn, StoreScan,
 };
-pub(crate) use jobs::supersedes_new_job;
 pub use jobs::{Job, JobKind, JobScheduler};
 pub use supervisor::Supervise;

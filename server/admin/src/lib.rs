@@ -12,6 +12,7 @@
 //! await or cancel one, also after the node that has started it is gone.
 
 mod backups;
+mod jobs;
 mod key_text;
 mod keys;
 mod messages;

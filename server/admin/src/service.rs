@@ -3,7 +3,7 @@
 use std::mem::take;
 
 use catalog::name::quoted;
-use gateway::{login::Verifier, past::PurgeProgress};
+use gateway::{jobs::JobAction, login::Verifier, past::PurgeProgress};
 use kv::Pd;
 use platform::admin_api::{self as api, admin_server::Admin, duration_of_ms, time_of_ms};
 use proto::{
@@ -80,8 +80,24 @@ impl Admin for AdminService {
             until => until,
         };
 
-        let PurgeProgress { remaining, services } = gateway.purge(until).await.map_err(sql_status)?;
-        Ok(Response::new(api::PurgeResponse { until: until.0, remaining: remaining as u64, holders: services }))
+        let PurgeProgress { remaining, holders } = gateway.purge(until).await.map_err(sql_status)?;
+        Ok(Response::new(api::PurgeResponse { until: until.0, remaining: remaining as u64, holders }))
+    }
+
+    async fn list_jobs(&self, request: Request<api::ListJobsRequest>) -> Answer<api::ListJobsResponse> {
+        Ok(Response::new(api::ListJobsResponse { jobs: self.jobs(request.into_inner().open_only).await? }))
+    }
+
+    async fn pause_job(&self, request: Request<api::JobRequest>) -> Answer<api::Job> {
+        self.steer_job(request.into_inner(), JobAction::Pause).await.map(Response::new)
+    }
+
+    async fn resume_job(&self, request: Request<api::JobRequest>) -> Answer<api::Job> {
+        self.steer_job(request.into_inner(), JobAction::Resume).await.map(Response::new)
+    }
+
+    async fn cancel_job(&self, request: Request<api::JobRequest>) -> Answer<api::Job> {
+        self.steer_job(request.into_inner(), JobAction::Cancel).await.map(Response::new)
     }
 
     async fn list_regions(&self, request: Request<api::ListRegionsRequest>) -> Answer<api::ListRegionsResponse> {

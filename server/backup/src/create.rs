@@ -118,6 +118,9 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
         never = job.renew_snapshot() => match never {},
         never = job.monitor_sql_load(), if !full_speed => match never {},
     };
+    // If this fails, the snapshot is released two minutes later.
+    let release = nodes.call_with_retry(None, async |node| backup_client(node).end_backup(snapshot).await);
+    let _ = timeout(RENEW_PATIENCE, release).await;
     if exported.is_err() {
         // The files of failed backups must not fill the location. A schedule's retention deletes those that stay.
         let _ = timeout(CLEAN_UP_PATIENCE, storage.location().delete(job.new_paths.take())).await;

@@ -1,4 +1,4 @@
-//! Restores one database of a backup under a new name, into a running cluster.
+//! Restores one database of a backup under a new name, or some of its tables, into a running cluster.
 //!
 //! One node does the work in one transaction (`ddl::database::database_copy`). It asks for key ranges, and this module
 //! answers from the backup's files.
@@ -14,7 +14,7 @@ use proto::{
     wire::{
         Done, RestoreDatabaseRequest,
         restore_database_request::{Names, Step},
-        restore_database_response::Step as ResponseStep,
+        restore_database_response::{Outcome, Step as ResponseStep},
     },
 };
 use tonic::{Code, Status};
@@ -48,27 +48,23 @@ async fn send_ranges(
     Ok(())
 }
 
-fn restore_error(status: Status, new_name: &str) -> anyhow::Error {
+fn restore_error(status: Status, names: &Names) -> anyhow::Error {
+    let proof = match names.tables[..] {
+        [] => format!("the database \"{}\" exists", names.new_name),
+        _ => "flaredb.jobs shows a new flashback that has succeeded".to_owned(),
+    };
     match status.code() {
         Code::FailedPrecondition | Code::InvalidArgument => anyhow!("{}", status.message()),
         _ => anyhow!(
-            "the restore was interrupted: {}\nIf the database \"{new_name}\" exists, it is complete. Otherwise run the \
-             command again.",
+            "the restore was interrupted: {}\nIf {proof}, it is complete. Otherwise run the command again.",
             reason(&status)
         ),
     }
 }
 
-/// Restores `database` as it was at `point`, under the name `new_name`. The new database appears complete or not at
-/// all. Fails if the backup has no such database, or if the name is taken. Without `allows_misplaced`, also fails if the
-/// stores for the constraints of its tables are lacking. Returns the warnings for the user.
-pub async fn restore_database(
-    nodes: &Nodes,
-    point: &RestorePoint<'_>,
-    database: &str,
-    new_name: &str,
-    allows_misplaced: bool,
-) -> anyhow::Result<Vec<String>> {
+/// Restores what `names` says as it was at `point`. It appears complete or not at all. Fails if the backup lacks it, or
+/// if a name is taken.
+pub async fn restore_database(nodes: &Nodes, point: &RestorePoint<'_>, names: &Names) -> anyhow::Result<Outcome> {
     let opening = nodes.call_with_retry(None, async |node| {
         let (requests, receiver) = channel(0);
         let response = backup_client(node).restore_database(receiver).await;
@@ -76,21 +72,21 @@ pub async fn restore_database(
     });
     let (mut requests, mut responses) = opening.await?;
 
-    let names = Names { database: database.to_owned(), new_name: new_name.to_owned(), allows_misplaced };
-    send(&mut requests, Step::Names(names)).await;
+    send(&mut requests, Step::Names(names.clone())).await;
 
     loop {
-        let response = responses.message().await.map_err(|status| restore_error(status, new_name))?;
+        let response = responses.message().await.map_err(|status| restore_error(status, names))?;
         let step = response.and_then(|response| response.step);
         match step.context("the node has ended the restore without an outcome")? {
             ResponseStep::Wanted(request) => {
                 send_ranges(&mut requests, point, request.ranges.into_iter().map(KeyRange::from).collect()).await?;
             }
-            ResponseStep::Outcome(outcome) => {
+            ResponseStep::Outcome(mut outcome) => {
                 let warning = |role: &String| {
                     format!("the role \"{role}\" did not exist, and was created without LOGIN or other attributes")
                 };
-                return Ok(outcome.created_roles.iter().map(warning).collect());
+                outcome.warnings.extend(outcome.created_roles.iter().map(warning));
+                return Ok(outcome);
             }
         }
     }

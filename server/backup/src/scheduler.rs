@@ -1,8 +1,7 @@
-//! Carries out the cluster's backup schedule. Every node runs this, and one at a time has the schedule
-//! (`crate::cluster::BackupTerm`).
+//! Carries out the cluster's backup schedule, as a durable job ([`gateway::jobs`]). A batch is one term.
 //!
 //! ```text
-//!   claim ─► open the location ─┬─► change log: a step twice a second, a segment in each log interval
+//!   begin ─► open the location ─┬─► change log: a step twice a second, a segment in each log interval
 //!     ▲                         └─► upkeep: the backups, their retention and their proof
 //!     └──── the term ends: the schedule has changed, the location fails on this node, or the log has a gap
 //! ```
@@ -18,27 +17,30 @@ use std::{
     time::Duration,
 };
 
-use catalog::error::{SqlError, SqlState};
-use gateway::Gateway;
+use async_trait::async_trait;
+use catalog::error::{SqlError, SqlResult, SqlState};
+use futures::{StreamExt, stream};
+use gateway::{
+    Gateway,
+    jobs::{BatchEnd, JobService, JobSpec, JobWork, RunningJob, run_jobs},
+};
 use kv::{
-    Clock,
+    Clock, Job, JobKind,
     supervisor::{Supervisor, contain_panic, restart_after_panics},
 };
 use platform::{background, clock::SystemClock};
 use proto::Timestamp;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{LocalNode, Storage, log_writer::LogWriter, upkeep::Upkeep};
-use crate::cluster::{BackupTerm, ScheduleClaim};
+use crate::cluster::{BackupTerm, backup_schedule, begin_backup_term};
 
 /// The name of the standing task.
 const TASK_NAME: &str = "backup schedule";
-/// The interval at which a node checks who has the schedule.
+/// The interval at which a node checks whether the schedule or its term has changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between steps of the change feed. The stores answer from memory only while the steps are short.
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a node waits after it has given the schedule up, so that another node gets it.
-const RESIGN_PAUSE: Duration = Duration::from_secs(3);
 
 /// A node's part in scheduled backups.
 pub struct Scheduler {
@@ -70,61 +72,77 @@ impl Scheduler {
 
     async fn run(&self) {
         // Setting a schedule raises the catalog version. Until then there is nothing to read.
-        let mut version_without_schedule = None;
-        loop {
-            SystemClock.sleep(POLL_INTERVAL).await;
-            let Some(gateway) = self.gateway.upgrade() else { return };
-            let version = Some(gateway.known_catalog().version);
-            if version == version_without_schedule {
-                continue;
-            }
+        let due =
+            stream::unfold((self.gateway.clone(), None), |(gateway, mut known): (_, Option<(u64, bool)>)| async move {
+                SystemClock.sleep(POLL_INTERVAL).await;
+                let live_gateway = gateway.upgrade()?;
+                let version = live_gateway.known_catalog().version;
+                if known.is_none_or(|(known_version, _)| known_version != version) {
+                    known = backup_schedule(&live_gateway).await.ok().map(|state| (version, state.is_some()));
+                }
+                let has_schedule = known.is_some_and(|(_, has_schedule)| has_schedule);
+                Some((Vec::from_iter(has_schedule.then(JobSpec::default)), (gateway, known)))
+            });
 
-            match crate::cluster::claim_backup_schedule(&gateway).await {
-                Ok(ScheduleClaim::NoSchedule) => version_without_schedule = version,
-                Ok(ScheduleClaim::OwnedElsewhere) => {}
-                Ok(ScheduleClaim::Granted(term)) => self.serve_term(&gateway, &term).await,
-                Err(error) => tracing::debug!(%error, "the backup schedule was not claimed"),
+        let (sender, requests) = mpsc::unbounded_channel();
+        let service = JobService {
+            kind: JobKind::BackupSchedule,
+            task_name: TASK_NAME,
+            max_running: 1,
+            max_retries: None,
+            due: due.boxed(),
+            new_work: Box::new(move || Box::new(ScheduleJob(sender.clone()))),
+        };
+        tokio::join!(run_jobs(self.gateway.clone(), service), self.serve_terms(requests));
+    }
+
+    /// Serves each term for as long as its batch waits. A batch may move between threads, but a backup cannot.
+    async fn serve_terms(&self, mut requests: mpsc::UnboundedReceiver<TermRequest>) {
+        while let Some(TermRequest { gateway, term, job, mut reply }) = requests.recv().await {
+            tokio::select! {
+                end = self.serve_term(&gateway, &term, &job) => drop(reply.send(end)),
+                () = reply.closed() => {}
             }
         }
     }
 
     /// Carries out the schedule until the term ends.
-    async fn serve_term(&self, gateway: &Gateway, term: &BackupTerm) {
+    async fn serve_term(&self, gateway: &Gateway, term: &BackupTerm, job: &Job) -> BatchEnd {
         tracing::info!(location = term.schedule().location, "this node carries out the backup schedule");
         // After a panic too this node resigns, so that another one tries, and all can show the error.
-        let work = Box::pin(self.run_backups_and_log(gateway, term));
+        let work = Box::pin(self.run_backups_and_log(gateway, term, job));
         let error = tokio::select! {
             outcome = contain_panic(gateway.config().spawn.supervisor(), TASK_NAME, work) => match outcome {
                 Ok(Err(error)) => error,
                 Err(reason) => anyhow::anyhow!("internal error: {reason}"),
             },
-            () = wait_until_superseded(term) => return,
+            () = wait_until_superseded(term) => return BatchEnd::More,
         };
 
         if is_log_gap_error(&error) {
             tracing::error!(%error, "the change log has a gap: its next changes are gone");
             // If this fails, the next term meets the same error.
             let _ = term.record_gap().await;
-            return;
+            return BatchEnd::Waiting;
         }
 
         let message = self.format_error(&error);
         tracing::warn!(error = message, "this node gives the backup schedule up");
-        // If this fails, the node claims the schedule again or loses its lease.
+        // If this fails, the job still shows the error.
         let _ = term
             .update(|state| {
                 state.owner = 0;
                 state.log_error.clone_from(&message);
             })
             .await;
-        SystemClock.sleep(RESIGN_PAUSE).await;
+        BatchEnd::Resigned(message)
     }
 
     fn format_error(&self, error: &anyhow::Error) -> String {
         format!("node {}: {error:#}", self.node.address)
     }
 
-    async fn run_backups_and_log(&self, gateway: &Gateway, term: &BackupTerm) -> anyhow::Result<Infallible> {
+    async fn run_backups_and_log(&self, gateway: &Gateway, term: &BackupTerm, job: &Job) -> anyhow::Result<Infallible> {
         let channels = self.node.channels();
         let cluster = self.node.discover_nodes(&channels).await?.cluster_id;
         let storage = self.node.open_place(term.schedule(), false).await?;
@@ -142,6 +160,8 @@ impl Scheduler {
         };
 
         let log = LogWriter::open(gateway, term, &storage, cluster, since).await?;
+        job.count_unpaced_batch(1);
+        job.update_status(|status| status.last_error.clear());
         let upkeep = Upkeep { term, storage: &storage, address: &self.node.address };
         tokio::select! {
             error = self.write_log(term, &storage, log) => Err(error),
@@ -173,6 +193,35 @@ impl Scheduler {
                 }
             }
             SystemClock.sleep(interval).await;
+        }
+    }
+}
+
+struct TermRequest {
+    gateway: Arc<Gateway>,
+    term: BackupTerm,
+    job: Arc<Job>,
+    reply: oneshot::Sender<BatchEnd>,
+}
+
+struct ScheduleJob(mpsc::UnboundedSender<TermRequest>);
+
+#[async_trait]
+impl JobWork for ScheduleJob {
+    async fn batch(&mut self, gateway: &Arc<Gateway>, job: &RunningJob) -> SqlResult<BatchEnd> {
+        match begin_backup_term(gateway).await? {
+            Some(term) => {
+                let (reply, end) = oneshot::channel();
+                drop(self.0.send(TermRequest {
+                    gateway: Arc::clone(gateway),
+                    term,
+                    job: Arc::clone(job.progress()),
+                    reply,
+                }));
+                Ok(end.await.unwrap_or(BatchEnd::Waiting))
+            }
+            None if backup_schedule(gateway).await?.is_some() => Ok(BatchEnd::Waiting),
+            None => Ok(BatchEnd::Obsolete("the schedule was removed")),
         }
     }
 }

@@ -19,6 +19,7 @@ use catalog::{
 use clap::{Args, Subcommand};
 use kv::Clock;
 use platform::{clock::SystemClock, key_source::KeySource, stubs::admin_client::AdminClient};
+use proto::wire::restore_database_request::Names;
 use proto::{
     Timestamp,
     clock_history::ClockHistory,
@@ -153,6 +154,7 @@ struct RestoreSourceOptions {
 
 /// Flags of `flaredb restore`.
 #[derive(Args, Debug)]
+#[command(group = clap::ArgGroup::new("part").multiple(true))]
 pub struct RestoreOptions {
     #[command(flatten)]
     source: RestoreSourceOptions,
@@ -160,12 +162,21 @@ pub struct RestoreOptions {
     /// where it has stopped when it is run again.
     #[arg(long, conflicts_with_all = ["database", "to_time", "id"])]
     follow: bool,
-    /// Restores only this database, into a cluster that is in use.
-    #[arg(long, value_name = "NAME", requires = "new_name")]
+    /// Restores only this database, or tables of it, into a cluster that is in use.
+    #[arg(long, value_name = "NAME", requires = "part")]
     database: Option<String>,
-    /// The name of the restored database. No database may have it yet.
-    #[arg(long = "as", value_name = "NAME", requires = "database")]
+    /// The name of the restored database, or of the only table. It must be free.
+    #[arg(long = "as", value_name = "NAME", requires = "database", group = "part")]
     new_name: Option<String>,
+    /// Restores only this table, with its definition. Write its name as in SQL. May be repeated.
+    #[arg(long = "table", value_name = "NAME", requires = "database", group = "part")]
+    tables: Vec<String>,
+    /// The database that gets the tables [default: the one named by --database]
+    #[arg(long, value_name = "NAME", requires = "tables")]
+    into: Option<String>,
+    /// Gives a table that exists the backup's rows and definition. FLASHBACK can undo that.
+    #[arg(long, requires = "tables", conflicts_with = "new_name")]
+    replace: bool,
     /// Goes on if the cluster lacks the stores that the placement constraints ask for. Those rows then lie on any store.
     #[arg(long)]
     allow_misplaced: bool,
@@ -492,7 +503,29 @@ fn note_paused_jobs(resume_statement: &str, cluster_version: u32) {
     eprintln!("note: to resume the jobs: {resume_statement};");
 }
 
-/// Restores a cluster or one database. Nothing is changed before all files have been checked.
+/// Restores one database, or some of its tables.
+async fn restore_part(
+    nodes: &Nodes,
+    point: &RestorePoint<'_>,
+    names: &Names,
+    cluster_version: u32,
+) -> anyhow::Result<()> {
+    anyhow::ensure!(names.tables.len() < 2 || names.new_name.is_empty(), "--as needs a single --table");
+    anyhow::ensure!(
+        names.tables.is_empty() || cluster_version >= Feature::Flashback.since(),
+        "--table needs a cluster whose upgrade is finalized"
+    );
+
+    let outcome = backup::database::restore_database(nodes, point, names).await?;
+    outcome.warnings.iter().for_each(|warning| warn(warning));
+    outcome.notices.iter().for_each(|notice| eprintln!("note: {notice}"));
+    if names.tables.is_empty() {
+        note_paused_jobs(&catalog::job_pause::resume_statement(&names.new_name), cluster_version);
+    }
+    Ok(())
+}
+
+/// Restores a cluster, a database or tables. Nothing is changed before all files have been checked.
 pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
     if options.follow {
         return follow(options).await;
@@ -514,15 +547,17 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
     }
 
     let cluster_version = nodes.cluster_version().await?;
-    let outcome = match options.database.zip(options.new_name) {
-        Some((database, new_name)) => {
-            let warnings =
-                backup::database::restore_database(&nodes, &point, &database, &new_name, options.allow_misplaced)
-                    .await?;
-            for warning in &warnings {
-                warn(warning);
-            }
-            note_paused_jobs(&catalog::job_pause::resume_statement(&new_name), cluster_version);
+    let outcome = match options.database {
+        Some(database) => {
+            let names = Names {
+                into: options.into.unwrap_or_else(|| database.clone()),
+                database,
+                new_name: options.new_name.unwrap_or_default(),
+                tables: options.tables,
+                replaces: options.replace,
+                allows_misplaced: options.allow_misplaced,
+            };
+            restore_part(&nodes, &point, &names, cluster_version).await?;
             "restored"
         }
         None => match backup::restore(&nodes, &point, options.allow_misplaced, None).await? {

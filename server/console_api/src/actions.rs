@@ -1,4 +1,4 @@
-//! The console API's requests that make changes: cancelling a statement, and calling the admin API to drain a store, or
+//! The console API's requests that make changes: cancelling a statement, steering a job, and calling the admin API to drain a store, or
 //! to split or move a region.
 
 use std::sync::Arc;
@@ -31,6 +31,10 @@ enum Action {
     Terminate {
         pid: i32,
     },
+    Job {
+        job: u64,
+        verb: JobVerb,
+    },
     Drain {
         store: u64,
     },
@@ -56,7 +60,22 @@ enum Action {
     },
 }
 
-/// `POST /api/action`: signals a session, or changes a store or a region. `running` in the answer tells that the change
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum JobVerb {
+    Pause,
+    Resume,
+    Cancel,
+}
+
+impl Action {
+    /// Returns whether the action runs as SQL of the viewer's role, which checks its privileges.
+    fn is_sql(self) -> bool {
+        matches!(self, Action::Cancel { .. } | Action::Terminate { .. } | Action::Job { .. })
+    }
+}
+
+/// `POST /api/action`: signals a session, steers a job, or changes a store or a region. `running` in the answer tells that the change
 /// has not ended yet.
 pub(super) async fn run(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
     let action: Action = read_json(body).await?;
@@ -66,6 +85,14 @@ pub(super) async fn run(State(console): State<Arc<Console>>, viewer: LoggedInUse
     match action {
         Action::Cancel { pid } => signal_backend(&console, &viewer, "pg_cancel_backend", pid).await?,
         Action::Terminate { pid } => signal_backend(&console, &viewer, "pg_terminate_backend", pid).await?,
+        Action::Job { job, verb } => {
+            let function = match verb {
+                JobVerb::Pause => "pause_job",
+                JobVerb::Resume => "resume_job",
+                JobVerb::Cancel => "cancel_job",
+            };
+            queries::query_value(&console, &viewer, format!("SELECT flaredb.{function}({job})")).await?;
+        }
         _ if !viewer.is_admin() => return Err(ApiError::forbidden("only a superuser may change stores and regions")),
         _ => operation = change_cluster(&console.host.admin, action).await.map_err(api_error)?,
     }
@@ -76,7 +103,7 @@ pub(super) async fn run(State(console): State<Arc<Console>>, viewer: LoggedInUse
 async fn change_cluster(admin: &AdminService, action: Action) -> Result<Option<api::Operation>, Status> {
     let wait = duration_of_ms(WAIT_MS);
     let operation = match action {
-        Action::Cancel { .. } | Action::Terminate { .. } => return Ok(None),
+        Action::Cancel { .. } | Action::Terminate { .. } | Action::Job { .. } => return Ok(None),
         Action::Undrain { store } => {
             return admin.undrain_store(Request::new(api::UndrainStoreRequest { store_id: store })).await.map(|_| None);
         }
@@ -116,7 +143,7 @@ fn api_error(status: Status) -> ApiError {
 fn log_action(viewer: &LoggedInUser, action: Action) {
     let SessionIdentity { user, system_user, address: client, .. } = &viewer.identity;
     let system_user = system_user.as_deref();
-    let admitted = viewer.is_admin() || matches!(action, Action::Cancel { .. } | Action::Terminate { .. });
+    let admitted = viewer.is_admin() || action.is_sql();
     tracing::info!(target: AUDIT_LOG, event = "call", user, system_user, %client, service = TRANSPORT, method = ?action, admitted);
 }
 

@@ -69,7 +69,8 @@ const INDEXES: &str = "\
 const USAGE: &str = "SELECT * FROM flaredb.usage ORDER BY round(cpu_cores * 10) DESC, cpu_ms DESC";
 
 const JOBS: &str = "\
-    SELECT store_id, kind, coalesce(table_name, branch) AS table_name, state, done, total, unit, failures, \
+    SELECT job_id::text, is_durable, store_id, kind, coalesce(table_name, branch, database) AS table_name, index_name, \
+      state, done, total, unit, failures, \
       left(last_error, 1024) AS last_error, \
       extract(epoch FROM started) * 1000 AS started_ms, extract(epoch FROM coalesce(finished, now()) - started) AS seconds \
     FROM flaredb.jobs ORDER BY finished DESC NULLS FIRST";

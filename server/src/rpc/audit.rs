@@ -13,7 +13,7 @@ use platform::tls::certificate::CertificateRole;
 use super::incoming::{Caller, MissingAuditLine};
 
 /// The administrators' calls that only report, or that repeat while a logged call's work goes on.
-const UNLOGGED_CALLS: [&str; 20] = [
+const UNLOGGED_CALLS: [&str; 22] = [
     "ClusterStatus",
     "GetCluster",
     "ListStores",
@@ -21,6 +21,7 @@ const UNLOGGED_CALLS: [&str; 20] = [
     "ListRegions",
     "GetRegion",
     "ListOperations",
+    "ListJobs",
     "GetOperation",
     "WaitOperation",
     "ListOperators",
@@ -29,6 +30,7 @@ const UNLOGGED_CALLS: [&str; 20] = [
     "ListKeys",
     "GetBackupSchedule",
     "RenewBackup",
+    "EndBackup",
     "Activity",
     "RestoreRows",
     "GetStandby",

@@ -53,6 +53,9 @@ impl Backup for Services {
     async fn renew_backup(&self, request: Request<BackupSnapshot>) -> RpcResult<Done> {
         done_response(backup::cluster::renew_backup(self.admin.gateway()?, Timestamp(request.into_inner().ts)).await)
     }
+    async fn end_backup(&self, request: Request<BackupSnapshot>) -> RpcResult<Done> {
+        done_response(backup::cluster::end_backup(self.admin.gateway()?, Timestamp(request.into_inner().ts)).await)
+    }
     async fn export(&self, request: Request<ExportRequest>) -> RpcResult<ExportResponse> {
         let ExportRequest { ts, range } = request.into_inner();
         let range = range.ok_or_else(|| Status::invalid_argument("an export needs a range"))?;

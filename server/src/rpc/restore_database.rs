@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use backup::format;
 use bytes::Bytes;
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{Severity, SqlError, SqlResult, SqlState};
 use ddl::database::database_copy::{RecordSource, Records};
 use futures::{
     SinkExt, StreamExt,
@@ -21,7 +21,7 @@ use proto::{
         restore_database_response::{Outcome, Step, Wanted},
     },
 };
-use session::SqlNode;
+use session::{SqlNode, TableRestore};
 use tonic::{Status, Streaming};
 
 use super::call_streams::ResponseStream;
@@ -74,17 +74,36 @@ impl RecordSource for RemoteBackup {
 }
 
 async fn restore(sql_node: Arc<SqlNode>, mut backup: RemoteBackup) -> Result<RestoreDatabaseResponse, Status> {
-    let RequestStep::Names(Names { database, new_name, allows_misplaced }) =
+    let RequestStep::Names(Names { database, new_name, allows_misplaced, tables, into, replaces }) =
         backup.receive().await.map_err(admin::retry_status)?
     else {
         return Err(Status::invalid_argument("the first message must name the database"));
     };
 
-    tracing::info!(database, new_name, "the restore of a database begins");
+    tracing::info!(database, new_name, ?tables, "the restore of a database begins");
     let on_misplaced = OnMisplaced::allowed_if(allows_misplaced);
-    let restored = sql_node.restore_database(Box::new(backup), database, new_name, on_misplaced);
-    let created_roles = restored.await.map_err(admin::retry_status)?;
-    Ok(RestoreDatabaseResponse { step: Some(Step::Outcome(Outcome { created_roles })) })
+    let outcome = if tables.is_empty() {
+        let restored = sql_node.restore_database(Box::new(backup), database, new_name, on_misplaced).await;
+        restored.map(|created_roles| Outcome { created_roles, ..Outcome::default() })
+    } else {
+        let new_name = Some(new_name).filter(|name| !name.is_empty());
+        let restore = TableRestore { database, tables, into, new_name, replaces, on_misplaced };
+        sql_node.restore_tables(Box::new(backup), restore).await.map(outcome_with)
+    };
+    Ok(RestoreDatabaseResponse { step: Some(Step::Outcome(outcome.map_err(admin::retry_status)?)) })
+}
+
+fn outcome_with(messages: Vec<SqlError>) -> Outcome {
+    let mut outcome = Outcome::default();
+    for message in messages {
+        let text = message
+            .detail
+            .iter()
+            .chain(&message.hint)
+            .fold(message.message.clone(), |text, more| format!("{text}\n{more}"));
+        if message.severity == Severity::Warning { &mut outcome.warnings } else { &mut outcome.notices }.push(text);
+    }
+    outcome
 }
 
 /// Starts the restore, and returns the call's responses. The restore runs in a task of its own, so that it rolls back

@@ -67,6 +67,8 @@ pub struct CatalogChanges {
     pub ended_values: Vec<u64>,
     /// Whether the commit derives the database's whole summary anew, instead of following these changes.
     pub renews_summary: bool,
+    /// Whether a flashback has made the changes.
+    pub is_flashback: bool,
     /// What the transaction saw when it made the changes.
     pub base: ChangeBase,
 }
@@ -131,6 +133,9 @@ impl CatalogChanges {
         }
         if self.names_past_privilege() {
             features.push(Feature::PastPrivilege);
+        }
+        if self.is_flashback {
+            features.push(Feature::Flashback);
         }
         features
     }

@@ -350,6 +350,10 @@ const JOBS: &[ColumnSpec] = &[
     ("started", TimestampTz),
     ("finished", TimestampTz),
     ("branch", Text),
+    ("index_name", Text),
+    ("database", Text),
+    ("is_durable", Bool),
+    ("undo_as_of", Text),
 ];
 
 /// The columns of `flaredb.dropped`.

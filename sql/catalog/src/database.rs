@@ -85,6 +85,8 @@ pub enum PauseCause {
     Copy = 5,
     /// A dump has brought jobs into it.
     Dump = 6,
+    /// A flashback has brought back rows or jobs.
+    Flashback = 7,
 }
 
 /// A database whose place a branch has taken, or may take.

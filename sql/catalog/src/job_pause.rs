@@ -28,6 +28,7 @@ impl PauseCause {
             PauseCause::Branch => "branch",
             PauseCause::Copy => "copy",
             PauseCause::Dump => "dump",
+            PauseCause::Flashback => "flashback",
         }
     }
 

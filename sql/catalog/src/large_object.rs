@@ -34,11 +34,13 @@ pub const MAX_BYTES: u64 = i32::MAX as u64 * PAGE_BYTES;
 /// `pg_class.oid` of `pg_largeobject`, the class of large objects in `pg_description`.
 pub const PG_LARGEOBJECT: u32 = 2613;
 
-/// The index ids under which the four kinds of records are stored.
-const METADATA: u32 = 2;
+/// The index id of the metadata. Each kind of record has an index of its own.
+pub const METADATA: u32 = 2;
 const PAGES: u32 = 3;
 const COMMENTS: u32 = 4;
 const LAST_STATES: u32 = 5;
+/// The indexes that have all which a reader of the present sees.
+pub const CONTENT_INDEXES: [u32; 3] = [METADATA, PAGES, COMMENTS];
 
 /// Builds the error for a large object that does not exist (42704).
 pub fn missing(oid: u32) -> SqlError {

@@ -62,6 +62,12 @@ pub enum Planted {
     IgnoreChangedFields,
     /// Injected bug: in a branch of the past, a trigger runs as another role for everybody who can set it off.
     UnguardedTriggers,
+    /// Injected bug: the former owner of a job goes on after its term, and overwrites the job's record.
+    JobIgnoresTerm,
+    /// Injected bug: a flashback misses the rows that were committed while it waited for its table locks.
+    FlashbackSkipsLastSearch,
+    /// Injected bug: a standby keeps the rows that a table had at its drop when a flashback brings it back.
+    StandbyKeepsStaleRows,
 }
 
 /// The bug that a test has injected into a node's SQL layer, if any.

@@ -22,7 +22,7 @@
 //! (`savepoint`).
 //!
 //! The folders are by subject: `table`, `index`, `constraint`, `partition`, `object` (views, types, functions and the
-//! like), `access`, `database` and `replication`. Nothing here knows a session.
+//! like), `access`, `database`, `replication` and `flashback`. Nothing here knows a session.
 
 pub mod access;
 pub mod command_report;
@@ -32,6 +32,7 @@ pub mod database;
 pub mod drop;
 mod expressions;
 pub mod final_commit;
+pub mod flashback;
 pub mod index;
 pub mod integrity;
 pub mod locks;

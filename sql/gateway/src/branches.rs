@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   CREATE DATABASE   service safe point at T ─► commit: the catalog with the origin, and the record of the fill
-//!   the job           wait ─► fill span by span, and store the position ─► commit: the origin goes ─► release
+//!   the job           wait ─► fill span by span ─► commit: the origin goes ─► release
 //! ```
 //!
-//! The job waits for the fill delay, so that a short-lived branch copies only what it touches. It runs on the gateway
-//! that has created the branch, or on another one once that is dead. Two jobs would do no harm ([`kv::FillSource`]).
+//! The job is [durable](crate::jobs). It waits for the fill delay, so that a short-lived branch copies only what it
+//! touches. Two jobs would do no harm ([`kv::FillSource`]).
 //!
 //! The job pauses while the disks are short of room. That state must have a way out, so a branch holds back no garbage
 //! collection but that of its own tables and their sources ([`kv::TableClaims`]), and the job deletes what was dropped
@@ -26,6 +26,7 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use catalog::{
     Database, LeasedCatalog,
@@ -38,7 +39,7 @@ use catalog::{
         dropped,
     },
 };
-use futures::TryFutureExt;
+use futures::{StreamExt, TryFutureExt, stream};
 use kv::{CommitOptions, Job, JobKind, Txn};
 use proto::{
     KeyRange, Timestamp,
@@ -47,10 +48,17 @@ use proto::{
     version::Feature,
     wire::ServiceSafePoint,
 };
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use self::expired::ExpiredStorage;
-use crate::{Gateway, config::GatewayConfig};
+use crate::{
+    Gateway,
+    config::GatewayConfig,
+    jobs::{BatchEnd, JobService, JobSpec, JobWork, RunningJob},
+};
 
+/// The name of the standing task.
+pub(crate) const TASK_NAME: &str = "branch fills";
 /// The start of the name of a branch's service safe point. The branch's unique id follows.
 const SERVICE_PREFIX: &str = "branch-";
 /// The start of the names of the service safe points of backups and of the change log. While one lies before the end of
@@ -67,7 +75,9 @@ const SAFE_POINT_TTL: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 const ORPHAN_AGE: Duration = Duration::from_secs(600);
 /// How often a gateway looks at the unfilled branches, if there are any.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the job works on a branch before it stores its position.
+/// How long a gateway takes the word of a job that has ended, although its own catalog still has the origin.
+const END_GRACE: Duration = Duration::from_secs(60);
+/// How long the job works on a branch before it deletes what is no longer needed.
 const SLICE: Duration = Duration::from_secs(2);
 
 /// Returns the name of the service safe point of the branch with this unique id.
@@ -75,32 +85,50 @@ pub(crate) fn service_name(branch: u64) -> String {
     format!("{SERVICE_PREFIX}{branch}")
 }
 
-/// Runs this gateway's share of the jobs. Ends when the gateway is dropped.
-pub(crate) async fn fill_forever(gateway: Weak<Gateway>, catalog: Arc<LeasedCatalog>, config: GatewayConfig) {
-    let mut jobs = BranchJobs::default();
-    loop {
-        let cluster = catalog.current();
-        if jobs.0.is_empty() && cluster.unfilled_branches().next().is_none() {
-            catalog.reached(cluster.version + 1).await;
-            continue;
-        }
-
-        let Some(live_gateway) = gateway.upgrade() else { return };
-        let has_worked = jobs.run_round(&live_gateway).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "the branches to fill are not known");
-            false
-        });
-        drop(live_gateway);
-
-        if !has_worked {
+/// Returns the service that fills branches. The subject of a job is its branch's unique id.
+pub(crate) fn service(gateway: Weak<Gateway>, catalog: Arc<LeasedCatalog>, config: GatewayConfig) -> JobService {
+    let due = stream::unfold((gateway, catalog, config), |(gateway, catalog, config)| async move {
+        let version = catalog.current_version();
+        if catalog.current().unfilled_branches().next().is_some() {
             config.clock.sleep(POLL_INTERVAL).await;
+        } else {
+            catalog.reached(version + 1).await;
         }
+        (gateway.strong_count() > 0).then(|| (due_jobs(&catalog), (gateway, catalog, config)))
+    });
+
+    let turns = Arc::new(Mutex::new(()));
+    JobService {
+        kind: JobKind::BranchFill,
+        task_name: TASK_NAME,
+        max_running: usize::MAX,
+        max_retries: None,
+        due: due.boxed(),
+        new_work: Box::new(move || Box::new(FillJob { turns: Arc::clone(&turns), ..FillJob::default() })),
     }
 }
 
+/// Returns the jobs of the unfilled branches, oldest first.
+fn due_jobs(catalog: &LeasedCatalog) -> Vec<JobSpec> {
+    let cluster = catalog.current();
+    let mut branches = Vec::from_iter(cluster.unfilled_branches());
+    branches.sort_by_key(|(_, origin)| origin.created_ts);
+
+    Vec::from_iter(branches.into_iter().map(|(branch, _)| JobSpec {
+        subject: branch.unique_id(),
+        key: table_prefix(SQL_KEYSPACE, branch.unique_id()),
+        database: branch.id,
+        interval: END_GRACE,
+        ..JobSpec::default()
+    }))
+}
+
 /// The job of one branch on this gateway.
+#[derive(Default)]
 struct FillJob {
-    job: Job,
+    /// Lets a gateway fill one branch at a time. A job gives its turn up only when it cannot go on.
+    turns: Arc<Mutex<()>>,
+    turn: Option<OwnedMutexGuard<()>>,
     /// Whether the branch's service safe point is known to be as narrow as it can be.
     has_table_claim: bool,
     /// The end of each range that the job has deleted, by its start.
@@ -114,77 +142,61 @@ enum SliceEnd {
     NoRoom { reason: String },
 }
 
-/// The jobs of the branches that this gateway fills, by the branches' unique ids.
-#[derive(Default)]
-struct BranchJobs(BTreeMap<u64, FillJob>);
+#[async_trait]
+impl JobWork for FillJob {
+    async fn batch(&mut self, gateway: &Arc<Gateway>, job: &RunningJob) -> SqlResult<BatchEnd> {
+        let turn = self.turn.take();
+        let mut cluster = gateway.known_catalog();
+        let is_own = |branch: &&Database| branch.unique_id() == job.subject();
+        if cluster.database_by_id(job.database()).filter(is_own).is_none() {
+            // A job may be adopted before the branch is known here.
+            gateway.leased_catalog()?.receive_until(gateway.client().timestamp().await?).await?;
+            cluster = gateway.known_catalog();
+        }
+        let Some(branch) = cluster.database_by_id(job.database()).filter(is_own) else {
+            return Ok(BatchEnd::Obsolete("the branch was dropped"));
+        };
+        let Some(origin) = &branch.origin else { return Ok(BatchEnd::Done) };
 
-impl BranchJobs {
-    /// Takes over the branches of dead gateways, and works on the oldest branch that is due. Returns whether it has.
-    async fn run_round(&mut self, gateway: &Gateway) -> SqlResult<bool> {
-        let cluster = gateway.known_catalog();
-        let fills = gateway.claim_branches().await?;
-        let now = gateway.client().timestamp().await?;
-
-        let mut branches = Vec::from_iter(cluster.unfilled_branches());
-        branches.retain(|(branch, _)| fills.contains_key(&branch.unique_id()));
-        branches.sort_by_key(|(_, origin)| origin.created_ts);
-        self.list(gateway, branches.iter().map(|(branch, _)| branch.unique_id()).collect());
-
-        for (branch, origin) in &branches {
-            if let Some(job) = self.0.get_mut(&branch.unique_id()).filter(|job| !job.has_table_claim) {
-                job.has_table_claim = gateway.narrow_claim(branch, origin).await.unwrap_or(false);
-            }
+        if !self.has_table_claim {
+            self.has_table_claim = gateway.narrow_claim(branch, origin).await.unwrap_or(false);
         }
 
-        for (branch, origin) in branches {
-            let age =
-                Duration::from_millis(now.physical_ms().saturating_sub(Timestamp(origin.created_ts).physical_ms()));
-            if cluster.cluster_settings().duration(Setting::BranchFillDelay).is_none_or(|delay| age < delay) {
-                break;
-            }
+        let now = gateway.client().recent_timestamp(Duration::from_secs(1)).await?;
+        let age_ms = now.physical_ms().saturating_sub(Timestamp(origin.created_ts).physical_ms());
+        let delay = cluster.cluster_settings().duration(Setting::BranchFillDelay);
+        if delay.is_none_or(|delay| Duration::from_millis(age_ms) < delay) {
+            return Ok(BatchEnd::Waiting);
+        }
+        let Some(turn) = turn else {
+            // The catalog may change during the wait.
+            self.turn = Some(Arc::clone(&self.turns).lock_owned().await);
+            return Ok(BatchEnd::More);
+        };
 
-            let id = branch.unique_id();
-            let Some(fill_job) = self.0.get_mut(&id) else { continue };
-            match gateway.fill_slice(branch, origin, &fills[&id], fill_job).await {
-                Ok(SliceEnd::Filled) => {
-                    self.0.remove(&id).into_iter().for_each(|ended| ended.job.succeed());
-                    return Ok(true);
-                }
-                Ok(SliceEnd::TimeIsUp) => return Ok(true),
-                Ok(SliceEnd::NoRoom { reason }) => fill_job.job.wait_because(format!(
+        match gateway.fill_slice(branch, origin, job, &mut self.deleted).await? {
+            SliceEnd::Filled => Ok(BatchEnd::Done),
+            SliceEnd::TimeIsUp => {
+                self.turn = Some(turn);
+                Ok(BatchEnd::More)
+            }
+            SliceEnd::NoRoom { reason } => {
+                job.progress().wait_because(format!(
                     "the filling waits for room: {reason}. Free space, or drop the template and run \
                      `flaredb ctl cluster purge`, so that its rows are moved"
-                )),
-                Err(error) => fill_job.job.retry_after(error).await,
+                ));
+                Ok(BatchEnd::Waiting)
             }
-        }
-        Ok(false)
-    }
-
-    /// Makes the jobs those of `branches`. Any other branch was dropped, or has gone to another gateway.
-    fn list(&mut self, gateway: &Gateway, branches: BTreeSet<u64>) {
-        for (_, FillJob { job, .. }) in self.0.extract_if(.., |branch, _| !branches.contains(branch)) {
-            _ = job.end(Err::<(), _>("the branch was dropped, or another node fills it"));
-        }
-
-        let start_job =
-            |branch| gateway.client().jobs().start(JobKind::BranchFill, table_prefix(SQL_KEYSPACE, branch), 0);
-        for branch in branches {
-            self.0.entry(branch).or_insert_with(|| FillJob {
-                job: start_job(branch),
-                has_table_claim: false,
-                deleted: BTreeMap::new(),
-            });
         }
     }
 }
 
 impl Gateway {
-    /// Keeps the snapshot of its `origin` until the new `branch` is filled or dropped, and has this gateway fill it. Call it just
+    /// Keeps the snapshot of its `origin` until the new `branch` is filled or dropped. Call it just
     /// before `txn` commits the branch. Fails with 72000 if the snapshot is gone.
     pub async fn begin_branch(&self, txn: &Txn, branch: &Database, origin: &BranchOrigin) -> SqlResult<()> {
         self.claim_snapshot(branch, origin).await?;
-        branch_fills::put(txn, branch.unique_id(), &BranchFill { gateway: self.id(), ..BranchFill::default() })
+        branch_fills::put(txn, branch.unique_id(), &BranchFill { gateway: self.id() })
     }
 
     /// Returns whether all stores' sweeps know table claims.
@@ -218,38 +230,21 @@ impl Gateway {
         Ok(true)
     }
 
-    /// Takes over the fills of dead gateways, and returns all that this gateway has to run.
-    async fn claim_branches(&self) -> SqlResult<BTreeMap<u64, BranchFill>> {
-        let txn = self.client().begin().await?;
-        let mut fills = branch_fills::read_all(&txn).await?;
-        let live_gateways = self.config.pd.live_gateways().await?;
-
-        for (branch, fill) in &mut fills {
-            if fill.gateway != self.id() && !live_gateways.contains(&fill.gateway) {
-                fill.gateway = self.id();
-                branch_fills::put(&txn, *branch, fill)?;
-            }
-        }
-        store::commit(&txn).await?;
-
-        fills.retain(|_, fill| fill.gateway == self.id());
-        Ok(fills)
-    }
-
-    /// Fills a branch for the time of a [`SLICE`], stores the position, and deletes what is no longer needed. A branch
-    /// that is filled loses its origin.
+    /// Fills a branch for the time of a [`SLICE`], and deletes what is no longer needed. A branch that is filled loses
+    /// its origin.
     async fn fill_slice(
         &self,
         branch: &Database,
         origin: &BranchOrigin,
-        fill: &BranchFill,
-        fill_job: &mut FillJob,
+        job: &RunningJob,
+        deleted: &mut BTreeMap<Bytes, Bytes>,
     ) -> SqlResult<SliceEnd> {
         let client = self.client();
         let expired = self.expired_storage().await?;
-        let mut position = fill.position.clone();
+        // The job's first position only names the branch.
+        let mut position = Some(job.position()).filter(|key| *key != job.progress().status().key).unwrap_or_default();
 
-        let end = match self.fill_from(&mut position, origin, &expired, &fill_job.job).await {
+        let end = match self.fill_from(&mut position, origin, &expired, job.progress()).await {
             Ok(SliceEnd::Filled) => return self.end_origin(branch).await.map(|()| SliceEnd::Filled),
             Ok(end) => end,
             Err(error) if error.sqlstate == SqlState::SNAPSHOT_TOO_OLD => {
@@ -262,14 +257,8 @@ impl Gateway {
             Err(error) => return Err(error),
         };
 
-        let txn = client.begin().await?;
-        if position != fill.position && branch_fills::read(&txn, branch.unique_id()).await?.as_ref() == Some(fill) {
-            branch_fills::put(&txn, branch.unique_id(), &BranchFill { position: position.clone(), ..fill.clone() })?;
-        }
-        store::commit(&txn).await?;
-        drop(txn);
-
-        self.delete_unneeded(expired.unneeded_keys(origin, &position), fill_job).await?;
+        job.set_position(position.clone());
+        self.delete_unneeded(expired.unneeded_keys(origin, &position), deleted).await?;
         Ok(end)
     }
 
@@ -314,20 +303,18 @@ impl Gateway {
             return Ok(ExpiredStorage::default());
         }
 
-        let mut garbage = BTreeSet::new();
-        let at_safe_point = client.begin_at(Timestamp(status.collect_below));
-        match dropped::visit(&at_safe_point, &mut |storage, _| garbage.extend(storage)).await {
+        let garbage = match dropped::expired_storage(client, Timestamp(status.collect_below)).await {
             Err(error) if error.sqlstate == SqlState::SNAPSHOT_TOO_OLD => return Ok(ExpiredStorage::default()),
             outcome => outcome?,
-        }
+        };
         Ok(ExpiredStorage { garbage, claims: client.table_claims().await? })
     }
 
     /// Deletes what the job has not deleted yet of these `ranges`.
-    async fn delete_unneeded(&self, ranges: Vec<KeyRange>, fill_job: &mut FillJob) -> SqlResult<()> {
+    async fn delete_unneeded(&self, ranges: Vec<KeyRange>, deleted: &mut BTreeMap<Bytes, Bytes>) -> SqlResult<()> {
         let client = self.client();
         for range in ranges {
-            let start = fill_job.deleted.get(&range.start).unwrap_or(&range.start).clone();
+            let start = deleted.get(&range.start).unwrap_or(&range.start).clone();
             let rest = KeyRange::new(start, range.end.clone());
             if rest.is_empty() {
                 continue;
@@ -339,7 +326,7 @@ impl Gateway {
             client.delete_range_unsafe(&rest, &deletion).await;
             deletion.advance(1);
             deletion.succeed();
-            fill_job.deleted.insert(range.start, range.end);
+            deleted.insert(range.start, range.end);
         }
         Ok(())
     }

@@ -100,6 +100,14 @@ impl kv::GatewayService for Gateway {
                 let jobs = jobs.into_iter().map(|job| JobStatus { store_id, ..job }).collect();
                 GatewayResponse { jobs, ..GatewayResponse::default() }
             }
+            Some(Body::JobsChanged(_)) => {
+                if let Ok(jobs) = self.jobs()
+                    && let Err(error) = jobs.read_open_jobs().await
+                {
+                    tracing::debug!(%error, "the open jobs were not read");
+                }
+                GatewayResponse::default()
+            }
             Some(Body::Usage(_)) => GatewayResponse { usage: self.usage(), ..GatewayResponse::default() },
             Some(Body::ListTasks(_)) => GatewayResponse { tasks: self.standing_tasks(), ..GatewayResponse::default() },
             Some(Body::ListShortcuts(_)) => {

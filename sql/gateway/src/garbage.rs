@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   normally              the transaction ends ─► wait ─► its gateway deletes the keys and the note
-//!   if that gateway died  another one finds the note ─► publishes the catalog ─► waits ─► deletes keys and note
+//!   if that gateway died  a durable job finds the note ─► publishes the catalog ─► waits ─► deletes keys and note
 //! ```
 //!
 //! The wait is needed because a KV client may still read those keys to learn whether its commit succeeded.
@@ -22,17 +22,25 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use catalog::{
     error::SqlResult,
     garbage::{self, Garbage, GarbageRecord},
     store,
 };
-use futures::FutureExt;
-use kv::Supervise;
+use futures::{FutureExt, StreamExt, stream};
+use kv::{JobKind, Supervise};
 use proto::wire::StoreState;
 
-use crate::{Gateway, config::GatewayConfig, temporary::TemporaryStorage};
+use crate::{
+    Gateway,
+    config::GatewayConfig,
+    jobs::{BatchEnd, JobService, JobSpec, JobWork, RunningJob},
+    temporary::TemporaryStorage,
+};
 
+/// The name of the standing task that deletes the garbage of dead gateways.
+pub(crate) const TASK_NAME: &str = "abandoned data";
 /// The delay before the keys of an abandoned table or index are deleted. For up to [`kv::COMMIT_MEMORY`], a KV client may
 /// still read them to find out whether its commit succeeded. Three seconds are added for clock drift and slow requests.
 const AGE: Duration = kv::COMMIT_MEMORY.saturating_add(Duration::from_secs(3));
@@ -86,6 +94,45 @@ async fn delete_queued(gateway: Weak<Gateway>, GatewayConfig { client, clock, ..
         while garbage::delete(&client, &batch).await.is_err() {
             clock.sleep(RETRY_PAUSE).await;
         }
+    }
+}
+
+/// Returns the service that deletes the garbage which dead gateways have left.
+pub(crate) fn service(gateway: Weak<Gateway>, config: GatewayConfig) -> JobService {
+    let due = stream::unfold((gateway, config), |(gateway, config)| async move {
+        config.clock.sleep(SWEEP_PAUSE).await;
+        let notes = gateway.upgrade()?.find_orphaned_garbage().await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "garbage of gateways that are gone was not looked for");
+            BTreeSet::new()
+        });
+        Some((Vec::from_iter((!notes.is_empty()).then(JobSpec::default)), (gateway, config)))
+    });
+
+    JobService {
+        kind: JobKind::AbandonedData,
+        task_name: TASK_NAME,
+        max_running: 1,
+        max_retries: None,
+        due: due.boxed(),
+        new_work: Box::new(|| Box::new(AbandonedData)),
+    }
+}
+
+/// The job needs no position, because each note goes with its keys.
+struct AbandonedData;
+
+#[async_trait]
+impl JobWork for AbandonedData {
+    async fn batch(&mut self, gateway: &Arc<Gateway>, job: &RunningJob) -> SqlResult<BatchEnd> {
+        let notes = gateway.find_orphaned_garbage().await?;
+        // A dead node may have committed a schema change without publishing it.
+        gateway.publish(store::version(&gateway.client().begin().await?).await?.into()).await?;
+        gateway.config().clock.sleep(AGE).await;
+
+        for note in notes {
+            garbage::delete_abandoned(gateway.client(), note, job.progress()).await?;
+        }
+        Ok(BatchEnd::Done)
     }
 }
 
@@ -153,19 +200,6 @@ impl Gateway {
             let delete = move || delete_queued(gateway.clone(), config.clone());
             self.config().spawn.spawn_restartable_bulk("garbage", delete);
         }
-    }
-
-    /// Deletes the garbage that dead gateways have left undeleted.
-    pub async fn sweep_garbage(&self) -> SqlResult<()> {
-        let notes = self.find_orphaned_garbage().await?;
-        if notes.is_empty() {
-            return Ok(());
-        }
-
-        // A dead node may have committed a schema change without publishing it.
-        self.publish(store::version(&self.client().begin().await?).await?.into()).await?;
-        self.config().clock.sleep(AGE).await;
-        garbage::take_over(self.client(), &notes).await
     }
 
     /// Returns the ids of the gateways whose processes are running. `None` unless all nodes answer, because the

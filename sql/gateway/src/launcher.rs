@@ -1,4 +1,4 @@
-//! The loop of a node's background services: row-level TTL, `pg_cron` and subscriptions.
+//! The loop of a node's background services with claims of their own: `pg_cron` and subscriptions.
 //!
 //! ```text
 //!   round of the launcher ─► wait for a catalog change, the end of a job, or the round's pause ─► next round

@@ -15,7 +15,8 @@
 //! | [`login`] | login rules and password verifiers |
 //! | [`thread`] | the threads that run sessions, and admission control |
 //! | [`resources`] | the CPU shares and the quotas of databases and roles |
-//! | [`launcher`] | the loop of background services, such as row-level TTL |
+//! | [`jobs`] | durable jobs: background work that outlives its node |
+//! | [`launcher`] | the loop of `pg_cron` and of subscriptions |
 //! | [`garbage`], [`past`] | deleting the data of failed loads, and that of dropped tables once it has expired |
 //! | [`branches`] | copying the rows that branches still lack |
 //!
@@ -31,6 +32,7 @@ mod catalog_writes;
 mod client_queues;
 pub mod config;
 pub mod garbage;
+pub mod jobs;
 pub mod launcher;
 pub mod liveness;
 pub mod login;
@@ -47,6 +49,7 @@ pub mod sequence;
 mod sessions;
 pub mod split;
 pub mod statement_statistics;
+mod statistics;
 pub mod summary_repair;
 mod table_loads;
 pub mod table_locks;
@@ -85,6 +88,7 @@ use self::{
     backend::{Backend, Backends},
     config::{ClientAccess, GatewayConfig},
     garbage::GarbageQueue,
+    jobs::Jobs,
     notify::Channels,
     prepared::PreparedTransactions,
     resources::ResourceGroups,
@@ -131,7 +135,7 @@ pub struct Gateway {
     backends: Arc<Backends>,
     resource_groups: Arc<ResourceGroups>,
     notify_channels: Arc<Channels>,
-    id: OnceLock<u64>,
+    jobs: OnceLock<Arc<Jobs>>,
     started_us: u64,
     client_access: OnceLock<ClientAccess>,
     injected_bug: PlantedSlot,
@@ -139,7 +143,7 @@ pub struct Gateway {
 
 impl_auto_traits!(Send, Sync for Gateway {
     config, catalog, seen_catalogs, id_allocators, garbage, sequence_pools, statistics, counters, backends,
-    resource_groups, notify_channels, id, started_us, client_access, injected_bug,
+    resource_groups, notify_channels, jobs, started_us, client_access, injected_bug,
 });
 
 /// The ids that this gateway has reserved in advance.
@@ -187,7 +191,7 @@ impl Gateway {
             backends: Arc::default(),
             resource_groups: Arc::default(),
             notify_channels: channels,
-            id: OnceLock::new(),
+            jobs: OnceLock::new(),
             started_us,
             client_access: OnceLock::new(),
             injected_bug: plant,
@@ -205,11 +209,13 @@ impl Gateway {
 
             let GatewayConfig { client, pd, clock, .. } = self.config.clone();
             let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.injected_bug).await?);
-            if self.id.set(id).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
+            let jobs = Arc::new(Jobs::new(self.config.clone(), Arc::clone(&catalog), id, self.injected_bug));
+            if self.jobs.set(Arc::clone(&jobs)).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
                 return Err(SqlError::internal("the gateway was started twice"));
             }
 
             self.spawn_maintenance_tasks(&catalog);
+            self.spawn_job_tasks(&catalog, jobs);
             self.spawn_catalog_tasks(&catalog);
             Ok(())
         })
@@ -235,7 +241,12 @@ impl Gateway {
 
     /// Returns the id under which the gateway holds its catalog lease; 0 until the gateway has started.
     pub fn id(&self) -> u64 {
-        self.id.get().copied().unwrap_or(0)
+        self.catalog.get().map_or(0, |catalog| catalog.gateway_id())
+    }
+
+    /// Returns this gateway's part in the durable jobs, or 57P03 if it has not started.
+    pub fn jobs(&self) -> SqlResult<&Arc<Jobs>> {
+        self.jobs.get().ok_or_else(starting_up_error)
     }
 
     /// Returns whether a role may log in and has the privileges of `pg_monitor`, according to this node's newest

@@ -1,15 +1,19 @@
 //! The gateway's standing tasks, and its report on those of the whole node.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use catalog::LeasedCatalog;
 use kv::{Supervise, supervisor::TaskKind};
 use proto::wire::StandingTask;
 
-use crate::{Gateway, branches, past, table_loads, temporary, xids};
+use crate::{
+    Gateway, branches, garbage,
+    jobs::{self, JobService, Jobs, run_jobs},
+    past, statistics, table_loads, temporary, xids,
+};
 
 impl Gateway {
-    /// Starts the tasks that clean up, analyse and report. Each round of theirs starts from the stored state.
+    /// Starts the tasks that clean up and report. Each round of theirs starts from the stored state.
     pub(crate) fn spawn_maintenance_tasks(self: &Arc<Self>, catalog: &Arc<LeasedCatalog>) {
         let spawn = &self.config.spawn;
 
@@ -22,25 +26,42 @@ impl Gateway {
         let config = self.config.clone();
         spawn.spawn_restartable_bulk("temporary tables", move || temporary::reclaim(gateway.clone(), config.clone()));
 
-        let gateway = Arc::downgrade(self);
-        let config = self.config.clone();
-        spawn.spawn_restartable_bulk("dropped data", move || past::sweep_forever(gateway.clone(), config.clone()));
-
-        let gateway = Arc::downgrade(self);
-        let config = self.config.clone();
-        let leased = Arc::clone(catalog);
-        let fill = move || branches::fill_forever(gateway.clone(), leased.clone(), config.clone());
-        spawn.spawn_restartable_bulk("branch fills", fill);
-
-        let statistics = Arc::clone(&self.statistics);
-        let leased = Arc::clone(catalog);
-        spawn.spawn_restartable_bulk("statistics", move || statistics.clone().keep_fresh(leased.clone()));
-
         let config = self.config.clone();
         let leased = Arc::clone(catalog);
         let counters = Arc::clone(&self.counters.0);
         let report = move || table_loads::report_forever(config.clone(), leased.clone(), counters.clone());
         spawn.spawn_restartable("table loads", report);
+    }
+
+    /// Starts the tasks of the durable jobs that need no session.
+    pub(crate) fn spawn_job_tasks(self: &Arc<Self>, catalog: &Arc<LeasedCatalog>, jobs: Arc<Jobs>) {
+        let gateway = Arc::downgrade(self);
+        self.config.spawn.spawn_restartable("jobs", move || jobs::watch_forever(gateway.clone(), Arc::clone(&jobs)));
+
+        let config = self.config.clone();
+        self.spawn_job_service(past::TASK_NAME, move |gateway| past::service(gateway, config.clone()));
+
+        let config = self.config.clone();
+        self.spawn_job_service(garbage::TASK_NAME, move |gateway| garbage::service(gateway, config.clone()));
+
+        let config = self.config.clone();
+        let leased = Arc::clone(catalog);
+        let fills = move |gateway| branches::service(gateway, Arc::clone(&leased), config.clone());
+        self.spawn_job_service(branches::TASK_NAME, fills);
+
+        let cache = Arc::clone(&self.statistics);
+        let leased = Arc::clone(catalog);
+        let analyses = move |gateway| statistics::service(gateway, Arc::clone(&cache), Arc::clone(&leased));
+        self.spawn_job_service(statistics::TASK_NAME, analyses);
+    }
+
+    fn spawn_job_service(
+        self: &Arc<Self>,
+        name: &'static str,
+        service: impl Fn(Weak<Gateway>) -> JobService + Send + 'static,
+    ) {
+        let gateway = Arc::downgrade(self);
+        self.config.spawn.spawn_restartable_bulk(name, move || run_jobs(gateway.clone(), service(gateway.clone())));
     }
 
     /// Starts the tasks that keep the catalog current. All are vital: a change that one of them has taken from a queue

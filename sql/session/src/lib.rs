@@ -33,5 +33,5 @@ pub use session::{
     ApplyRole, CommandOutput, CommandResponse, ConnectionSettings, CopyFormat, FunctionCall, HostScope, LocalSession,
     MAX_MIGRATION_BYTES, MigratableSession, MigrationObstacle, OwnerScope, RemoteRowsStatement, RowBatch, RowShape,
     Session, SessionHost, SessionLog, SessionView, SettingsEditor, SqlNode, StatementDescription, Step, StreamMessage,
-    TransactionAccess, TransactionStatus, WalSender, asks_for_replication,
+    TableRestore, TransactionAccess, TransactionStatus, WalSender, asks_for_replication,
 };

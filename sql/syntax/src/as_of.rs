@@ -73,7 +73,7 @@ pub(crate) fn take_clauses(sql: &str) -> SqlResult<Option<TakenClause>> {
 }
 
 /// Parses the time with which `tokens` begin. Also returns the byte offset of its end in `sql`.
-fn parse_time(sql: &str, tokens: &[Token<'_>]) -> SqlResult<(AsOfTime, usize)> {
+pub(crate) fn parse_time(sql: &str, tokens: &[Token<'_>]) -> SqlResult<(AsOfTime, usize)> {
     let contents = |string: &Token<'_>| string.text().unwrap_or_default().to_owned();
     match tokens {
         [string, ..] if string.kind == token::SCONST => Ok((AsOfTime::Text(contents(string)), string.end)),

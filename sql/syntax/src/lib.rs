@@ -8,7 +8,7 @@
 //! | `split`, `parse` | the statements of a message, and the command of each |
 //! | `candidate`, `row_lock`, `identifier` | which statements may become key plans, and how sqlparser reads them |
 //! | `normalise` | a statement's text without its constants, for the plan cache and the statistics |
-//! | `as_of`, `as_of_scope`, `split_points`, `namespace_grant` | FlareDB's own syntax, which `tokens` finds |
+//! | `as_of`, `as_of_scope`, `flashback`, `split_points`, `namespace_grant` | FlareDB's own syntax, which `tokens` finds |
 //! | `cursor`, `inner` | statements that hold or name another statement |
 //!
 //! Not here: names and types (`analyzer`), the limits on nesting ([`pg::stack`]), plans (`session`, `planner`).
@@ -17,6 +17,7 @@ pub mod as_of;
 pub mod as_of_scope;
 pub mod candidate;
 pub mod cursor;
+pub mod flashback;
 pub mod identifier;
 pub mod inner;
 pub mod namespace_grant;

@@ -6,13 +6,19 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use catalog::{
     error::SqlResult,
     types::{Datum, FormatSettings},
+    user_types,
 };
 use futures::FutureExt;
-use gateway::{Gateway, thread};
+use gateway::{
+    Gateway,
+    jobs::{BatchEnd, JobWork, RunningJob},
+    thread,
+};
 use kv::{Job, ScanOptions};
 use replication::subscription::state;
 use session::SqlNode;
@@ -23,9 +29,6 @@ use crate::{
     policy::TtlPolicy,
 };
 
-/// How often a page is repeated before the job fails.
-const MAX_RETRIES: u32 = 5;
-
 /// What has failed on one node since its start.
 #[derive(Debug, Default)]
 pub struct FailureCounts {
@@ -35,27 +38,33 @@ pub struct FailureCounts {
     pub rows: AtomicU64,
 }
 
-/// Deletes the table's expired rows. Ends early if the table is dropped, rewritten or paused, or loses its expression.
-pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &TtlPolicy, failures: &FailureCounts) -> SqlResult<()> {
-    let mut position = Some(first.table.rows().start);
-    let mut retries = 0;
-    while let Some(start) = position.clone() {
-        let catalog = node.gateway().database_catalog(first.database.id).await?;
-        let policy = TtlPolicy::of(&catalog, &first.database, first.table.id).filter(|_| !catalog.are_jobs_paused());
-        let Some(policy) = policy.filter(|policy| policy.table.storage_id == first.table.storage_id) else { break };
-        match process_page(node, job, &policy, start, failures).await {
-            Ok(next) => {
-                position = next;
-                retries = 0;
-            }
-            Err(error) if retries == MAX_RETRIES => return Err(error),
-            Err(error) => {
-                retries += 1;
-                job.retry_after(error).await;
-            }
-        }
+/// Deletes the expired rows of the table that is the job's subject, unless that has got other storage. A batch is one
+/// page.
+pub(crate) struct ExpiryJob {
+    pub node: Arc<SqlNode>,
+    pub failures: Arc<FailureCounts>,
+}
+
+#[async_trait]
+impl JobWork for ExpiryJob {
+    async fn batch(&mut self, gateway: &Arc<Gateway>, job: &RunningJob) -> SqlResult<BatchEnd> {
+        let catalog = gateway.database_catalog(job.database()).await?;
+        let database = catalog.database_by_id(job.database()).filter(|database| !database.are_jobs_paused());
+        let storage_id = proto::keyspace::user_table(&job.progress().status().key);
+        let table = database.zip(storage_id.and_then(|storage_id| catalog.table_with_storage(storage_id)));
+        let Some(policy) = table.and_then(|(database, table)| TtlPolicy::of(&catalog, database, table.id)) else {
+            return Ok(BatchEnd::Obsolete("the table was dropped or rewritten, or its TTL was removed or paused"));
+        };
+
+        let page = process_page(&self.node, job.progress(), &policy, job.position(), &self.failures);
+        let Some(next) = user_types::in_session(job.database(), page.boxed()).await? else { return Ok(BatchEnd::Done) };
+        job.set_position(next);
+        Ok(BatchEnd::More)
     }
-    Ok(())
+
+    fn report_failure(&self) {
+        self.failures.jobs.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 /// Returns why no row of the table may be deleted, if there is a reason.

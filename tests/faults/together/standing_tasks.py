@@ -19,6 +19,7 @@ NEEDED_BY = {
     "gRPC port": "transfers",
     "heartbeats": "readiness",
     "HTTP port": "readiness",
+    "jobs": "steer-job",
     "lock wait reports": "lock_waits",
     "log of lock waits": "lock_waits",
     "notifications": "notifications",
@@ -74,6 +75,7 @@ EXEMPT = {
         "row lock heartbeats",
     ),
     "It frees what nothing uses any more, or works ahead, so no client can tell when it has run.": (
+        "abandoned data",
         "clean-up of query tasks",
         "garbage",
         "row cache",

@@ -190,6 +190,12 @@ pub enum Kind {
     MaintenanceOfFive,
     /// The bank workload ([`Kind::Bank`]) on nodes with write-behind buffers, as in production.
     BufferedBank,
+    /// Flashbacks beside a slot and a change log. A second cluster then becomes the standby of that history.
+    #[cfg(feature = "sql")]
+    Undo,
+    /// Row-level TTL, whose job is paused, resumed and cancelled.
+    #[cfg(feature = "sql")]
+    Expiry,
 }
 
 /// All kinds of runs in this build.
@@ -259,6 +265,10 @@ pub const KINDS: &[Kind] = &[
     Kind::Maintenance,
     Kind::MaintenanceOfFive,
     Kind::BufferedBank,
+    #[cfg(feature = "sql")]
+    Kind::Undo,
+    #[cfg(feature = "sql")]
+    Kind::Expiry,
 ];
 
 impl Kind {
@@ -290,10 +300,11 @@ impl Kind {
             | Kind::DeferredUnique
             | Kind::Exclusion
             | Kind::Prepared
+            | Kind::Expiry
             | Kind::Migrations
             | Kind::Placement => ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
-            Kind::Warehouse | Kind::LargeWrite | Kind::IndexLookup => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Warehouse | Kind::LargeWrite | Kind::IndexLookup | Kind::Undo => (faults::USUAL.to_vec(), TORMENT),
             #[cfg(feature = "sql")]
             Kind::Branch => ([faults::USUAL, &[Fault::ShortDisks; 8]].concat(), TORMENT),
             #[cfg(feature = "sql")]
@@ -443,6 +454,8 @@ fn run_sql(kind: Kind, world: World, settings: &Settings) -> Report {
         Kind::DeferredUnique => run_sql_sessions::<DeferredConstraintWorkload>(kind, &world, settings),
         Kind::Exclusion => run_sql_sessions::<sql::ExclusionWorkload>(kind, &world, settings),
         Kind::Prepared => run_sql_sessions::<sql::PreparedWorkload>(kind, &world, settings),
+        Kind::Expiry => run_sql_sessions::<sql::ExpiryWorkload>(kind, &world, settings),
+        Kind::Undo => run_source_and_standby(&world, settings),
         Kind::Advisory => run_sql_sessions::<AdvisoryLocks>(kind, &world, settings),
         Kind::IndexBuild => {
             let gateways =
@@ -503,6 +516,26 @@ fn run_link_faults(kind: Kind, world: &World, settings: &Settings, seed: u64) ->
     let nodes = Nodes::cluster_with_relays(world.clone(), kind.node_count(), settings.clone(), KvOnly);
     let long_faults = Box::pin(link_faults::inject(world.clone(), nodes.clone(), seed));
     run_with_long_faults(kind, world.clone(), nodes, Arc::new(Bank::default()), long_faults)
+}
+
+/// Runs the workload of undo, and then its standby in a world of its own.
+#[cfg(feature = "sql")]
+fn run_source_and_standby(world: &World, settings: &Settings) -> Report {
+    let run = |world: &World, workload| {
+        let gateways =
+            Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Mixed, stale_reads::rules());
+        run_scenario(Kind::Undo, world.clone(), gateways, workload)
+    };
+    let undo = sql::UndoWorkload::default();
+    let standby = sql::StandbyWorkload(Arc::clone(&undo.recording));
+
+    let first = run(world, sql::with_check(Sessions::new(undo)));
+    if first.verdict.is_err() {
+        return first;
+    }
+    let mut second = run(&World::new(first.hash, NODES), sql::with_check(Sessions::new(standby)));
+    second.coverage.merge(&first.coverage);
+    Report { events: first.events + second.events, ..second }
 }
 
 /// Runs a workload of SQL sessions on the usual cluster.

@@ -2,22 +2,17 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
 use proto::{
     StoreId,
     wire::{
-        CallBackRequest, GatewayRequest, GatewayResponse, HandBackRequest, JobKind, JobStatus, KvRequest,
-        ListJobsRequest, ListSessionsRequest, OutliveRequest, PokeRequest, RequestHeader, SignalRequest, Store,
-        StoreState, StoreStatus, gateway_request, kv_request, kv_response,
+        CallBackRequest, GatewayRequest, GatewayResponse, HandBackRequest, KvRequest, ListSessionsRequest,
+        OutliveRequest, PokeRequest, RequestHeader, SignalRequest, Store, StoreState, StoreStatus, gateway_request,
+        kv_request, kv_response,
     },
 };
 
-use crate::{
-    Client, Error,
-    client::routing::unexpected_response_error,
-    runtime::{Job, supersedes_new_job},
-};
+use crate::{Client, Error, client::routing::unexpected_response_error};
 
 /// A store that has not answered within this time is treated as down.
 const STORE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -144,21 +139,6 @@ impl Client {
     pub async fn ask_gateway(&self, store: StoreId, body: gateway_request::Body) -> Option<GatewayResponse> {
         let request = kv_request::Body::Gateway(GatewayRequest { body: Some(body) });
         into_gateway_responses(self.send_to_stores(vec![store], request).await).ok()?.pop()
-    }
-
-    /// Starts a background job on `key`, unless another node runs the same job, or has completed it less than
-    /// `interval` ago. This only saves work, and is no lock: nodes that do not answer are ignored.
-    pub async fn start_exclusive_job(&self, kind: JobKind, key: Bytes, interval: Duration) -> Option<Job> {
-        // Register before asking, so that of two nodes that start at once, at least one sees the other.
-        let job = self.jobs().start(kind, key, 0);
-        let status = JobStatus { store_id: self.local_store().map_or(0, |store| store.0), ..job.status() };
-
-        let answers = self.ask_gateways(gateway_request::Body::ListJobs(ListJobsRequest {})).await.unwrap_or_default();
-        if answers.iter().flat_map(|answer| &answer.jobs).any(|other| supersedes_new_job(other, &status, interval)) {
-            job.remove_without_history();
-            return None;
-        }
-        Some(job)
     }
 
     /// Tells all gateways that a session has released some or all of its lock modes on a table.

@@ -203,8 +203,17 @@ impl Client {
 
     /// Returns how many bytes may be copied to any store without taking the room that other writers need.
     pub async fn room_for_copies(&self) -> Result<u64, Error> {
+        self.room_for(FillKind::Copy).await
+    }
+
+    /// Returns how many bytes a statement may write to any store.
+    pub async fn room_for_writes(&self) -> Result<u64, Error> {
+        self.room_for(FillKind::Write).await
+    }
+
+    async fn room_for(&self, kind: FillKind) -> Result<u64, Error> {
         self.refresh_room().await?;
-        let tightest = self.inner.fill_sources.room.lock().tightest(FillKind::Copy, |_| true);
+        let tightest = self.inner.fill_sources.room.lock().tightest(kind, |_| true);
         Ok(tightest.map_or(u64::MAX, |headroom| headroom.spare()))
     }
 

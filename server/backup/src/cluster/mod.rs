@@ -49,9 +49,7 @@ pub use self::{
     fork::detach_fork,
     live_keys::{LiveKeys, missing_branches, permanent_catalog},
     restore::{begin_restore, finish_restore, restore_run, split_for_restore},
-    schedule::{
-        BackupTerm, ScheduleClaim, backup_schedule, check_backup_schedule, claim_backup_schedule, set_backup_schedule,
-    },
+    schedule::{BackupTerm, backup_schedule, begin_backup_term, check_backup_schedule, set_backup_schedule},
     standby::{apply_log_step, promote, set_standby_error, standby_state},
 };
 
@@ -151,8 +149,7 @@ pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
         let has_prepared_names = prepared::are_names_allowed(gateway.client()).await?;
 
         let txn = gateway.client().begin().await?;
-        pin_snapshot(gateway, txn.start_ts());
-        keep_sources_of_branches(gateway, txn.start_ts()).await?;
+        hold_snapshot(gateway, txn.start_ts()).await?;
         store::next_id(&txn).await?;
 
         let mut records = catalog_rows(&txn).await?;
@@ -187,28 +184,22 @@ pub fn renew_backup(gateway: &Gateway, ts: Timestamp) -> BoxFuture<'_, SqlResult
                 "the backup was interrupted by an unsafe recovery, and its snapshot is gone",
             ));
         }
-        pin_snapshot(gateway, ts);
-        keep_sources_of_branches(gateway, ts).await
+        hold_snapshot(gateway, ts).await
     })
 }
 
-/// Keeps the sources of the branches at `ts` for [`SNAPSHOT_TERM`], also if they are filled or dropped meanwhile.
-async fn keep_sources_of_branches(gateway: &Gateway, ts: Timestamp) -> SqlResult<()> {
-    let client = gateway.client();
-    if Snapshot::open(client, ts).await?.has_unfilled_branch() {
-        client.set_service_safe_point(&format!("{BACKUP_SERVICE_PREFIX}at-{}", ts.0), ts, SNAPSHOT_TERM).await?;
-    }
-    Ok(())
+fn snapshot_service(ts: Timestamp) -> String {
+    format!("{BACKUP_SERVICE_PREFIX}at-{}", ts.0)
 }
 
-/// Keeps a snapshot at `ts` open for [`SNAPSHOT_TERM`], which holds garbage collection back.
-fn pin_snapshot(gateway: &Gateway, ts: Timestamp) {
-    let snapshot = gateway.client().begin_at(ts);
-    let term = gateway.config().clock.sleep(SNAPSHOT_TERM);
-    gateway.config().spawn.spawn(Box::pin(async move {
-        term.await;
-        drop(snapshot);
-    }));
+/// Keeps the snapshot `ts` for [`SNAPSHOT_TERM`], with the sources of its branches.
+async fn hold_snapshot(gateway: &Gateway, ts: Timestamp) -> SqlResult<()> {
+    Ok(gateway.client().set_service_safe_point(&snapshot_service(ts), ts, SNAPSHOT_TERM).await?)
+}
+
+/// Releases the snapshot of a backup that has ended.
+pub fn end_backup(gateway: &Gateway, ts: Timestamp) -> BoxFuture<'_, SqlResult<()>> {
+    Box::pin(async move { Ok(gateway.client().remove_service_safe_point(&snapshot_service(ts)).await?) })
 }
 
 /// Returns the first run (sorted batch of rows) of `range` at `ts`, and the start key of the next run. The same

@@ -1,8 +1,8 @@
-//! The backup schedule, and the election of the node that carries it out (`crate::scheduler`). Its record is
+//! The backup schedule, which a durable job carries out (`crate::scheduler`). Its record is
 //! `catalog::store::backup_schedule`.
 //!
-//! A gateway claims the schedule if its owner has resigned or lost its catalog lease. Each claim starts a *term*, and
-//! only the newest term can change the record.
+//! The job's owner begins a *term* in that record, and only the newest term can change it. A change of the schedule ends
+//! the term.
 //!
 //! A service safe point at or below the record's `logged_until` keeps the changes that are not logged yet. It is
 //! renewed only while the log advances, so an unreachable location holds garbage collection back for a bounded time.
@@ -60,6 +60,9 @@ pub fn backup_schedule(gateway: &Gateway) -> BoxFuture<'_, SqlResult<Option<Back
     Box::pin(async move { read_state(&gateway.client().begin().await?).await })
 }
 
+/// The job that carries the schedule out.
+const JOB: store::jobs::JobKey = store::jobs::JobKey { kind: kv::JobKind::BackupSchedule, subject: 0 };
+
 /// Checks that `schedule` may be set. Fails with 22023 for an interval out of bounds, and with 55000 during a
 /// restore. Fails with 25006 on a standby.
 pub fn check_backup_schedule<'a>(gateway: &'a Gateway, schedule: &'a BackupSchedule) -> BoxFuture<'a, SqlResult<()>> {
@@ -97,6 +100,7 @@ pub fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSchedule>) 
             txn.delete(key())?;
         }
 
+        store::jobs::forget_paused(&txn, JOB).await?;
         let version = gateway.write_catalog(&txn, &CatalogChanges::default(), None).await?;
         txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
 
@@ -112,35 +116,30 @@ pub fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSchedule>) 
 pub(super) async fn discard(gateway: &Gateway, txn: &Txn) -> SqlResult<()> {
     let Some(state) = read_state(txn).await? else { return Ok(()) };
     gateway.client().remove_service_safe_point(&safe_point_service(state.id)).await?;
+    store::jobs::forget_paused(txn, JOB).await?;
     Ok(txn.delete(key())?)
 }
 
-/// Makes this gateway carry out the schedule, unless there is none or another live gateway does.
-pub async fn claim_backup_schedule(gateway: &Arc<Gateway>) -> SqlResult<ScheduleClaim> {
+/// Begins a term for this gateway, which owns the schedule's job. Returns `None` if there is no schedule.
+///
+/// Until the upgrade is finalized, each node has a job of its own. This then also returns `None` while another live
+/// gateway has the term.
+pub async fn begin_backup_term(gateway: &Arc<Gateway>) -> SqlResult<Option<BackupTerm>> {
     let txn = gateway.client().begin().await?;
-    let Some(state) = read_state(&txn).await? else { return Ok(ScheduleClaim::NoSchedule) };
-    if state.owner != 0 && state.owner != gateway.id() && gateway.config().pd.gateway_alive(state.owner).await? {
-        return Ok(ScheduleClaim::OwnedElsewhere);
+    let Some(state) = read_state(&txn).await? else { return Ok(None) };
+    let may_have_rival = !gateway.jobs()?.are_stored() && state.owner != 0 && state.owner != gateway.id();
+    if may_have_rival && gateway.config().pd.gateway_alive(state.owner).await? {
+        return Ok(None);
     }
 
     let term = txn.start_ts().0;
     let schedule = state.schedule.clone().unwrap_or_default();
-    let claim = BackupTerm { gateway: Arc::clone(gateway), id: state.id, term, schedule };
+    let id = state.id;
 
     let store = gateway.client().local_store().map_or(0, |store| store.0);
     txn.put(key(), versioned(&BackupScheduleState { owner: gateway.id(), store, term, ..state }))?;
     store::commit(&txn).await?;
-    Ok(ScheduleClaim::Granted(claim))
-}
-
-/// The outcome of [`claim_backup_schedule`].
-pub enum ScheduleClaim {
-    /// The cluster has no schedule.
-    NoSchedule,
-    /// Another gateway carries the schedule out.
-    OwnedElsewhere,
-    /// The caller has to carry the schedule out.
-    Granted(BackupTerm),
+    Ok(Some(BackupTerm { gateway: Arc::clone(gateway), id, term, schedule }))
 }
 
 /// The time during which one gateway carries out the schedule.

@@ -47,11 +47,6 @@ impl Snapshot {
         Ok(Snapshot { client: client.clone(), txn, branches })
     }
 
-    /// Returns whether a database is a branch that is not filled.
-    pub(super) fn has_unfilled_branch(&self) -> bool {
-        !self.branches.is_empty()
-    }
-
     /// Begins to read `range`, which has no table of a branch that is missing from backups.
     pub(super) fn rows(&self, range: &KeyRange) -> Rows<'_> {
         let mut inherited = Vec::new();

@@ -153,6 +153,8 @@ pub fn apply_log_step<'a>(
         }
         place_step(gateway, &txn, &replay, OnMisplaced::allowed_if(next.allows_misplaced)).await?;
 
+        replay.clear_returning_storage(&txn, gateway.plant()).await?;
+
         let has_rows = !first_rows.is_empty();
         replay.write_rows(&txn, first_rows).await?;
         while has_rows && let Some(page) = pages.try_next().await? {

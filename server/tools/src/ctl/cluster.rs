@@ -91,17 +91,32 @@ async fn confirm_time(client: &mut Client, output: Output) -> anyhow::Result<Str
     Ok(render_fields(fields, output))
 }
 
+/// How long a purge waits before it names what holds it up. Most transactions end sooner.
+const HOLDER_PATIENCE: Duration = Duration::from_secs(2);
+
 async fn purge(client: &mut Client, timeout: Duration, output: Output) -> anyhow::Result<String> {
     let started = SystemClock.now();
     let first = client.purge(PurgeRequest { until: 0 }).await.map_err(describe_status)?.into_inner();
     let progress = crate::progress::spinner("purging");
+    let mut named_holders = Vec::new();
     loop {
         let waits_for = match client.purge(PurgeRequest { until: first.until }).await.map(tonic::Response::into_inner) {
-            Ok(response) if response.remaining == 0 => break,
-            Ok(response) if response.holders.is_empty() => {
-                format!("{} objects are left; an older transaction or a backup may need them", response.remaining)
+            Ok(response) if response.remaining == 0 && response.holders.is_empty() => break,
+            Ok(response) if response.holders.is_empty() => format!("{} objects are left", response.remaining),
+            Ok(response) => {
+                let is_patience_over = SystemClock.now().since(started) >= HOLDER_PATIENCE;
+                for holder in response.holders.iter().filter(|_| is_patience_over) {
+                    if !named_holders.contains(holder) {
+                        progress.suspend(|| eprintln!("the purge waits for {holder}"));
+                        named_holders.push(holder.clone());
+                    }
+                }
+                if response.remaining == 0 && is_patience_over {
+                    eprintln!("all dropped data is deleted, but old versions stay until then");
+                    break;
+                }
+                format!("{} objects are kept for {}", response.remaining, response.holders.join(", "))
             }
-            Ok(response) => format!("{} objects are kept for {}", response.remaining, response.holders.join(", ")),
             Err(status) => format!("{:#}", describe_status(status)),
         };
         if SystemClock.now().since(started) >= timeout {

@@ -6,6 +6,7 @@
 mod check;
 pub(crate) mod cluster;
 mod encryption;
+mod job;
 mod login;
 mod operation;
 mod operator;
@@ -64,6 +65,9 @@ enum CtlCommand {
     /// Lists, awaits and cancels operations, the long changes that administrators have asked for.
     #[command(subcommand)]
     Operation(operation::OperationCommand),
+    /// Lists, pauses, resumes and cancels background jobs.
+    #[command(subcommand)]
+    Job(job::JobCommand),
     /// Lists and cancels operators, the changes that PD is making to regions.
     #[command(subcommand)]
     Operator(operator::OperatorCommand),
@@ -114,6 +118,7 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
         CtlCommand::Region(verb) => region::run(&mut client, remote, verb, output).await,
         CtlCommand::Store(verb) => store::run(&mut client, verb, output).await,
         CtlCommand::Operation(verb) => operation::run(&mut client, verb, output).await,
+        CtlCommand::Job(verb) => job::run(&mut client, verb, output).await,
         CtlCommand::Operator(verb) => operator::run(&mut client, verb, output).await,
         CtlCommand::Scheduler(verb) => operator::run_scheduler(&mut client, verb, output).await,
         CtlCommand::Pd(cluster::PdCommand::Leader) => cluster::show_pd_leader(&mut client, output).await,

@@ -30,8 +30,9 @@ pub struct Signature {
     name: String,
     /// The number, name, type, type modifier and collation of each column or attribute.
     columns: Vec<(i16, String, u32, i32, u32)>,
-    /// The names of a domain's validated constraints, which hold only for the columns that the validation has seen.
-    constraints: Vec<String>,
+    /// The oids and names of a domain's validated constraints, which hold only for the columns that the validation has
+    /// seen.
+    constraints: Vec<(u32, String)>,
     /// The oids and names of the parts that a definition can name: keys, types, enum labels and operators. Further
     /// ones may be added.
     parts: BTreeSet<(u32, String)>,
@@ -60,7 +61,7 @@ impl Signature {
 
             let constraints = row.domain().into_iter().flat_map(|domain| &domain.constraints);
             let validated = constraints.filter(|constraint| constraint.is_validated);
-            signature.constraints.extend(validated.map(|constraint| constraint.name.clone()));
+            signature.constraints.extend(validated.map(|constraint| (constraint.oid, constraint.name.clone())));
         }
 
         signature.parts.extend(definition.all::<Operator>().map(|row| (row.oid, row.name.clone())));
@@ -74,6 +75,17 @@ impl Signature {
             && self.columns == now.columns
             && self.constraints == now.constraints
             && self.parts.is_subset(&now.parts)
+    }
+
+    /// Returns true if the stored values of the type `id` are read the same way in `catalog`, and are still valid.
+    pub fn has_same_values_in(&self, catalog: &CatalogSnapshot, id: u32) -> bool {
+        let Some(now) = Signature::of(catalog, id) else { return false };
+        let layout =
+            |it: &Signature| Vec::from_iter(it.columns.iter().map(|column| (column.0, column.2, column.3, column.4)));
+        let oids = |it: &Signature| BTreeSet::from_iter(it.parts.iter().map(|(oid, _)| *oid));
+        layout(self) == layout(&now)
+            && now.constraints.iter().all(|(oid, _)| self.constraints.iter().any(|(old, _)| old == oid))
+            && oids(self).is_subset(&oids(&now))
     }
 
     /// Returns true if `id` has at most gained columns and parts in `catalog`, so that all it had is still there.

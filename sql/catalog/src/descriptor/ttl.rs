@@ -27,6 +27,10 @@ pub fn expiry_condition(expression: &str) -> String {
     format!("COALESCE(({expression}) OPERATOR(pg_catalog.<=) pg_catalog.now(), false)")
 }
 
+fn is_pause(pair: &str) -> bool {
+    pair.split('=').next() == Some(PAUSE)
+}
+
 impl TableDescriptor {
     /// Returns the table's own expiration expression. A partition without one has that of its nearest ancestor.
     pub fn ttl_expression(&self) -> Option<&str> {
@@ -36,16 +40,16 @@ impl TableDescriptor {
     /// Returns the table as a copy has it under cluster version 8, which lacks [`crate::job_pause`]: paused. `None` if
     /// it has neither an expression nor a [`PAUSE`] of its own, which would override that of an ancestor.
     pub fn with_ttl_paused(&self) -> Option<TableDescriptor> {
-        let pairs = self.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned);
-        let (pauses, mut parameters): (Vec<String>, Vec<String>) =
-            pairs.partition(|pair| pair.split('=').next() == Some(PAUSE));
-        if pauses.is_empty() && self.ttl_expression().is_none() {
-            return None;
-        }
+        let has_pause = self.annotations(AnnotationKind::Parameters, WHOLE).any(is_pause);
+        (has_pause || self.ttl_expression().is_some()).then(|| self.with_own_ttl_pause())
+    }
 
-        parameters.push(format!("{PAUSE}=true"));
+    /// Returns the table with a [`PAUSE`] of its own, which also stops a TTL that it inherits.
+    pub fn with_own_ttl_pause(&self) -> TableDescriptor {
+        let others = self.annotations(AnnotationKind::Parameters, WHOLE).filter(|pair| !is_pause(pair));
+        let parameters = Vec::from_iter(others.map(str::to_owned).chain([format!("{PAUSE}=true")]));
         let mut table = self.clone();
         table.annotate_list(AnnotationKind::Parameters, WHOLE, &parameters);
-        Some(table)
+        table
     }
 }

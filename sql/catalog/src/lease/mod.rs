@@ -164,6 +164,12 @@ impl LeasedCatalog {
         Ok(catalog)
     }
 
+    /// Returns the id under which the gateway holds the lease.
+    #[inline]
+    pub fn gateway_id(&self) -> u64 {
+        self.gateway_id
+    }
+
     /// Returns the catalog of a database that a session has open. While the database is not [ready](Self::is_ready),
     /// the result is outdated or empty, and the session's fence refuses the plans that are made from it.
     #[inline]

@@ -1,4 +1,4 @@
-//! The progress of the branches that are being filled.
+//! The branches that may still need their snapshots.
 //!
 //! ```text
 //!   system table 27    the branch's unique id u64 → BranchFill
@@ -20,15 +20,12 @@ use crate::{
     error::SqlResult,
 };
 
-/// Who fills a branch, and how far it has come.
+/// The record of a branch. Field 2 is reserved.
 #[derive(Clone, PartialEq, Message)]
 pub struct BranchFill {
-    /// The id of the gateway that runs the job.
+    /// The id of the gateway that has created the branch. A node of cluster version 8 fills it once that is dead.
     #[prost(uint64, tag = "1")]
     pub gateway: u64,
-    /// All keys of the branch before this one are filled.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub position: Bytes,
 }
 
 /// Returns the records of all branches, by their [unique ids](crate::Database::unique_id).
@@ -41,11 +38,6 @@ pub async fn read_all(txn: &Txn) -> SqlResult<BTreeMap<u64, BranchFill>> {
     };
     loading::scan(txn, vec![rows_of(BRANCH_FILLS)], &mut add).await?;
     Ok(fills)
-}
-
-/// Returns the record of one branch.
-pub async fn read(txn: &Txn, branch: u64) -> SqlResult<Option<BranchFill>> {
-    txn.get(&storage_key(BRANCH_FILLS, branch)).await?.map(|stored| record_of(&stored)).transpose()
 }
 
 /// Writes the record of a branch in `txn`.

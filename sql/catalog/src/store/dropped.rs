@@ -9,11 +9,14 @@
 //! has passed that commit. Stores refuse older snapshots by then, so no reader needs another protection: whatever holds
 //! the safe point back, such as a transaction, a backup or a slot, also keeps the dropped rows. A branch keeps
 //! only the tables that it has claimed ([`kv::TableClaims`]).
+//!
+//! A flashback, or its replay on a standby, gives the storage back to the catalog, and [withdraws](withdraw) its note.
+//! So the deletion first marks a note as expired, in a commit of its own. Of the two, only one can win.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kv::{Client, OnLocked, RowLock, RowLockMode, Txn};
+use kv::{Client, Job, OnLocked, RowLock, RowLockMode, Txn};
 use prost::Message;
 use proto::{
     KeyRange, Timestamp,
@@ -26,12 +29,12 @@ use super::{
     loading, number, rows_of,
 };
 use crate::{
-    CatalogSnapshot,
+    CatalogSnapshot, RelationId,
     access::Securable,
     changes::CatalogChanges,
     descriptor::TEMPORARY,
     envelope::{record_of, versioned},
-    error::SqlResult,
+    error::{SqlError, SqlResult},
     oids,
 };
 
@@ -51,6 +54,8 @@ pub enum Operation {
     Truncate = 1,
     /// A statement that has copied a table's rows to a new storage, such as ALTER COLUMN TYPE.
     Rewrite = 2,
+    /// A flashback, which has given a table an earlier storage.
+    Flashback = 3,
 }
 
 /// The object that a note is about, as it was last.
@@ -94,6 +99,9 @@ pub struct DroppedNote {
     /// The placement constraints of the storage's table, which hold until the keys are deleted.
     #[prost(string, optional, tag = "10")]
     pub constraints: Option<String>,
+    /// Whether the deletion of the keys may have begun.
+    #[prost(bool, tag = "11")]
+    pub is_expired: bool,
 }
 
 fn note_key(index: u32, ids: &[&[u8]]) -> Bytes {
@@ -109,6 +117,10 @@ fn storage_note_key(garbage: Garbage) -> Option<Bytes> {
         Garbage::TemporaryBlock(_) | Garbage::TemporaryIds(..) => return None,
     };
     Some(note_key(OF_STORAGE, &[&storage_id.to_be_bytes(), &index.to_be_bytes()]))
+}
+
+fn object_note_key(object: RelationId) -> Bytes {
+    note_key(OF_OBJECTS, &[&object.to_be_bytes()])
 }
 
 /// Returns the storage that the note with this key is about, if any.
@@ -131,7 +143,7 @@ fn storage_of_note(key: &[u8]) -> SqlResult<Option<Garbage>> {
 /// `constraints` say where the keys may lie until their deletion.
 pub fn note(txn: &Txn, garbage: Garbage, seen_ts: Timestamp, constraints: Option<String>) -> SqlResult<()> {
     let Some(key) = storage_note_key(garbage) else { return Ok(()) };
-    Ok(txn.put(key, versioned(&DroppedNote { seen_ts: seen_ts.0, object: None, constraints }))?)
+    Ok(txn.put(key, versioned(&DroppedNote { seen_ts: seen_ts.0, object: None, constraints, is_expired: false }))?)
 }
 
 /// Returns the keys and values of the notes for `changes`, which turn the catalog `old` into `new`.
@@ -150,7 +162,7 @@ pub(super) fn note_records(
         owner: changes.last_owners.get(&object.oid).copied().unwrap_or_else(|| old.protection(object).owner),
         user: changes.base.user.clone(),
     };
-    let note = |object| DroppedNote { seen_ts: seen_ts.0, object, constraints: None };
+    let note = |object| DroppedNote { seen_ts: seen_ts.0, object, ..DroppedNote::default() };
     let mut notes = Vec::new();
     let mut constraints = if changes.garbage.is_empty() { BTreeMap::new() } else { old.storage_constraints() };
 
@@ -171,7 +183,7 @@ pub(super) fn note_records(
 
     let objects = changes.dropped_objects.iter().chain(&changes.dropped_sequences).filter_map(|id| old.securable(*id));
     for object in objects.filter(|object| !object.schema.as_ref().unwrap_or(&object.name).starts_with(TEMPORARY)) {
-        let key = note_key(OF_OBJECTS, &[&old.relation_id(object.oid).to_be_bytes()]);
+        let key = object_note_key(old.relation_id(object.oid));
         notes.push((key, note(Some(describe(&object, Operation::Drop)))));
     }
 
@@ -193,6 +205,7 @@ fn storage_user(
 
     let operation = match new.by_id(table.id) {
         None => Operation::Drop,
+        Some(_) if changes.is_flashback => Operation::Flashback,
         Some(new_table) if new_table.contents_id() != table.contents_id() => Operation::Truncate,
         Some(_) => Operation::Rewrite,
     };
@@ -285,34 +298,114 @@ pub async fn unclaimed(client: &Client, keys: &[Bytes]) -> SqlResult<Vec<Bytes>>
     Ok(unclaimed)
 }
 
-/// Deletes those of the notes with these `keys` that were committed up to `safe_point`, with the keys that they keep.
-/// Stores must have passed that safe point, and all gateways must know the drops.
-///
-/// Returns `false` if it has left one out because another gateway is deleting it.
-pub async fn delete_expired(client: &Client, keys: &[Bytes], safe_point: Timestamp) -> SqlResult<bool> {
-    let lock = RowLock {
-        mode: RowLockMode::Update,
-        on_locked: OnLocked::Skip,
-        absent: false,
-        label: Bytes::from_static(b"dropped data is deleted"),
-    };
-    let txn = client.begin().await?;
-    let rows = txn.lock_rows(keys, &lock).await?;
+/// Returns the storage that was dropped up to `safe_point`, and has not returned since. Fails with 72000 if that is no
+/// longer the GC safe point.
+pub async fn expired_storage(client: &Client, safe_point: Timestamp) -> SqlResult<BTreeSet<Garbage>> {
+    let mut dropped_then = BTreeMap::new();
+    visit(&client.begin_at(safe_point), &mut |storage, note| dropped_then.extend(storage.zip(Some(note.seen_ts))))
+        .await?;
 
+    let mut expired = BTreeSet::new();
+    let mut add = |storage: Option<Garbage>, note: DroppedNote| {
+        expired.extend(storage.filter(|storage| dropped_then.get(storage) == Some(&note.seen_ts)));
+    };
+    visit(&client.begin().await?, &mut add).await?;
+    Ok(expired)
+}
+
+/// Returns whether one of the notes with these `keys` is marked as expired, or was committed up to `safe_point`.
+pub async fn is_any_due(client: &Client, keys: &[Bytes], safe_point: Timestamp) -> SqlResult<bool> {
+    if keys.is_empty() {
+        return Ok(false);
+    }
+    let then = client.begin_at(safe_point).get_many(keys).await?;
+    for (then, now) in then.into_iter().zip(client.begin().await?.get_many(keys).await?) {
+        if let Some(now) = now
+            && (then.as_ref() == Some(&now) || record_of::<DroppedNote>(&now)?.is_expired)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Locks the notes with these `keys`. Returns those that exist, with their keys and the timestamps of their commits.
+async fn lock_notes(txn: &Txn, keys: &[Bytes], on_locked: OnLocked) -> SqlResult<Vec<(Bytes, DroppedNote, Timestamp)>> {
+    let lock =
+        RowLock { mode: RowLockMode::Update, on_locked, absent: false, label: Bytes::from_static(b"dropped data") };
+    let mut notes = Vec::new();
+    for (key, row) in keys.iter().zip(txn.lock_rows(keys, &lock).await?) {
+        if let Some(value) = &row.value {
+            notes.push((key.clone(), record_of(value)?, row.commit_ts));
+        }
+    }
+    Ok(notes)
+}
+
+/// Deletes the notes of `storage` and of `objects` in `txn`, whose commit gives them back to the catalog. Returns the
+/// storage that had a note, with the last timestamp at which it was in use. Fails with 40001 if a deletion has begun.
+pub async fn withdraw(
+    txn: &Txn,
+    storage: &[Garbage],
+    objects: &[RelationId],
+) -> SqlResult<BTreeMap<Garbage, Timestamp>> {
+    let storage_keys = storage.iter().filter_map(|storage| storage_note_key(*storage));
+    let keys = Vec::from_iter(storage_keys.chain(objects.iter().map(|object| object_note_key(*object))));
+
+    let mut withdrawn = BTreeMap::new();
+    for (key, note, _) in lock_notes(txn, &keys, OnLocked::Wait).await? {
+        if note.is_expired {
+            return Err(SqlError::serialization("Dropped data that is needed again is being deleted."));
+        }
+        withdrawn.extend(storage_of_note(&key)?.map(|storage| (storage, Timestamp(note.seen_ts))));
+        txn.delete(key)?;
+    }
+    Ok(withdrawn)
+}
+
+/// Marks those of the notes of storage with these `keys` as expired that were committed up to `safe_point`.
+async fn mark_expired(client: &Client, keys: &[Bytes], safe_point: Timestamp) -> SqlResult<()> {
+    let txn = client.begin().await?;
+    for (key, note, commit_ts) in lock_notes(&txn, keys, OnLocked::Skip).await? {
+        if commit_ts <= safe_point && !note.is_expired && storage_of_note(&key)?.is_some() {
+            txn.put(key, versioned(&DroppedNote { is_expired: true, ..note }))?;
+        }
+    }
+    Ok(commit(&txn).await.map(drop)?)
+}
+
+/// Deletes those of the notes with these `keys` that were committed up to `safe_point`, with the keys that they keep.
+/// Stores must have passed that safe point, and all gateways must know the drops. `may_return` tells whether the cluster's
+/// version lets storage return.
+pub async fn delete_expired(
+    client: &Client,
+    keys: &[Bytes],
+    safe_point: Timestamp,
+    may_return: bool,
+    job: &Job,
+) -> SqlResult<()> {
+    if may_return {
+        mark_expired(client, keys, safe_point).await?;
+    }
+
+    let txn = client.begin().await?;
     let mut storage = Vec::new();
-    for (key, row) in keys.iter().zip(&rows) {
-        if row.value.is_some() && row.commit_ts <= safe_point {
-            storage.extend(storage_of_note(key)?);
-            txn.delete(key.clone())?;
+    for (key, note, commit_ts) in lock_notes(&txn, keys, OnLocked::Skip).await? {
+        let kept = storage_of_note(&key)?;
+        if note.is_expired || (commit_ts <= safe_point && !(may_return && kept.is_some())) {
+            storage.extend(kept);
+            txn.delete(key)?;
         }
     }
 
-    // The notes go last, so that a crash leaves the deletion for another gateway to finish.
-    if storage.is_empty() {
-        commit(&txn).await?;
-    } else {
-        let job = garbage::delete_keys(client, &storage).await;
-        job.end(garbage::delete_records(&txn, &storage).await)?;
+    for in_use in garbage::in_use(&txn, &storage).await? {
+        tracing::error!(storage = ?in_use, "a dropped note names storage that the catalog uses: only the note is deleted");
+        storage.retain(|storage| *storage != in_use);
     }
-    Ok(rows.iter().all(|row| !row.skipped))
+
+    // The notes go last, so that a crash leaves the deletion for another gateway to finish.
+    if !storage.is_empty() {
+        garbage::delete_keys(client, &storage, job).await;
+    }
+    garbage::delete_records(&txn, &storage).await
 }

@@ -3,7 +3,7 @@
 //! A bulk load or index build writes outside a transaction. So it writes a note first, in case it fails, and removes
 //! the note once its table or index is in the catalog. What is dropped after that has a [dropped note](super::dropped).
 //!
-//! The SQL node that wrote a note performs the deletion. `take_over` handles the notes of dead nodes.
+//! The SQL node that wrote a note performs the deletion. A job handles the notes of dead nodes ([`delete_abandoned`]).
 
 use std::collections::BTreeSet;
 
@@ -106,6 +106,27 @@ impl Garbage {
     }
 }
 
+/// Returns those of the key ranges `candidates` that a table or a database of the catalog uses.
+pub(super) async fn in_use(txn: &Txn, candidates: &[Garbage]) -> SqlResult<Vec<Garbage>> {
+    let storage_id = |garbage: &Garbage| match *garbage {
+        Garbage::Storage(storage_id) | Garbage::Index(storage_id, _) => Some(storage_id),
+        Garbage::TemporaryBlock(_) | Garbage::TemporaryIds(..) => None,
+    };
+    let storage_ids = Vec::from_iter(candidates.iter().filter_map(storage_id));
+    if storage_ids.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let tables = super::tables_by_storage(txn, &storage_ids).await?;
+    let cluster = super::load_cluster(txn).await?;
+    let large_objects = BTreeSet::from_iter(cluster.databases().map(|it| Garbage::Storage(it.large_objects)));
+    let is_used = |garbage: &Garbage| {
+        let table = storage_id(garbage).and_then(|id| tables.get(&id));
+        large_objects.contains(garbage) || table.is_some_and(|(_, table)| garbage.is_part_of(table))
+    };
+    Ok(candidates.iter().copied().filter(is_used).collect())
+}
+
 /// A garbage note: a stored reminder that some table or index data has to be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GarbageRecord {
@@ -177,7 +198,8 @@ pub async fn delete(client: &Client, batch: &[Garbage]) -> SqlResult<()> {
         return Ok(());
     }
 
-    let job = delete_keys(client, &unused).await;
+    let job = client.jobs().start(JobKind::DroppedData, Bytes::new(), unused.len() as u64);
+    delete_keys(client, &unused, &job).await;
     while let Err(error) = job.batch(async { delete_records(&client.begin().await?, &unused).await }).await {
         job.retry_after(error).await;
     }
@@ -185,17 +207,14 @@ pub async fn delete(client: &Client, batch: &[Garbage]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Resolves the locks that need the key ranges of `batch`, and deletes those ranges. Returns the background job that
-/// reports the progress; the caller must end it.
-pub(super) async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
+/// Resolves the locks that need the key ranges of `batch`, and deletes those ranges.
+pub(super) async fn delete_keys(client: &Client, batch: &[Garbage], job: &Job) {
     let ranges: Vec<KeyRange> = batch.iter().map(|garbage| garbage.keys()).collect();
-    let job = client.jobs().start(JobKind::DroppedData, Bytes::new(), ranges.len() as u64);
-    client.finish_transactions(&ranges, &keyspace_range(SQL_KEYSPACE), &job).await;
+    client.finish_transactions(&ranges, &keyspace_range(SQL_KEYSPACE), job).await;
     for range in &ranges {
-        client.delete_range_unsafe(range, &job).await;
+        client.delete_range_unsafe(range, job).await;
         job.advance(1);
     }
-    job
 }
 
 /// Deletes the records of the pending deletions in `batch`, and the statistics of their tables. Then commits `txn`.
@@ -220,33 +239,25 @@ pub(super) async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()
     Ok(())
 }
 
-/// Deletes the garbage of `orphaned_notes`, whose owners are dead. If a table or index is in the catalog after all, or was
-/// until a drop, its pending deletion is cancelled instead. A note that has got another owner meanwhile stays.
-pub async fn take_over(client: &Client, orphaned_notes: &BTreeSet<GarbageRecord>) -> SqlResult<()> {
-    let reader = client.begin().await?;
-    for note in notes(&reader).await?.into_iter().filter(|note| orphaned_notes.contains(note)) {
-        let txn = client.begin().await?;
-        let key = note.garbage.record_key();
-        // Lock the record of this pending deletion, and skip it if another SQL node is already deleting the data.
-        let lock = RowLock {
-            mode: RowLockMode::Update,
-            on_locked: OnLocked::Skip,
-            absent: false,
-            label: Bytes::from_static(b"garbage is collected"),
-        };
-        let exists = txn.lock_rows(std::slice::from_ref(&key), &lock).await?.iter().any(|row| row.value.is_some());
-
-        if exists && note.garbage.is_or_was_published(&reader).await? {
-            note.garbage.delete_notes(&txn)?;
-            commit(&txn).await?;
-        } else if exists {
-            tracing::info!(garbage = ?note.garbage, owner = note.owner, "garbage of a gateway that is gone is deleted");
-            let job = delete_keys(client, &[note.garbage]).await;
-            // The record goes last, so that a crash leaves the deletion for another node to finish.
-            job.end(delete_records(&txn, &[note.garbage]).await)?;
-        } else {
-            txn.rollback();
-        }
+/// Deletes the garbage of a note whose owner is dead. If the table or index is in the catalog after all, or was until a
+/// drop, only the note goes. A note that has got another owner meanwhile stays.
+pub async fn delete_abandoned(client: &Client, note: GarbageRecord, job: &Job) -> SqlResult<()> {
+    let txn = client.begin().await?;
+    let label = Bytes::from_static(b"garbage is collected");
+    let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: false, label };
+    let locked = txn.lock_rows(&[note.garbage.record_key()], &lock).await?;
+    if locked.iter().all(|row| row.value.as_deref() != Some(&note.owner.to_be_bytes())) {
+        txn.rollback();
+        return Ok(());
     }
-    Ok(())
+
+    if note.garbage.is_or_was_published(&txn).await? {
+        note.garbage.delete_notes(&txn)?;
+        return Ok(commit(&txn).await.map(drop)?);
+    }
+
+    tracing::info!(garbage = ?note.garbage, owner = note.owner, "garbage of a gateway that is gone is deleted");
+    delete_keys(client, &[note.garbage], job).await;
+    // The record goes last, so that a crash leaves the deletion for another node to finish.
+    delete_records(&txn, &[note.garbage]).await
 }

@@ -24,7 +24,7 @@
 //!   table 24 prepared transactions                                       see `prepared`
 //!   table 25 detached fork                                               see `backup::cluster`
 //!   table 26 standby's state, table 44 its mark                          see `standby`
-//!   table 27 branch fills   branch id u64      → its gateway, position   see `branch_fills`
+//!   table 27 branch fills   branch id u64      → its creator             see `branch_fills`
 //!   table 40 databases      database           → its name and options    see `database`
 //!   table 41 summaries      database           → its TTL, placement …    see `summary`
 //!   table 42 role mentions  role ‖ database    → number of objects       see `summary`
@@ -32,6 +32,7 @@
 //!   table 47 configuration  0 u32              → what ALTER SYSTEM sets  see `configuration`
 //!   table 49 xid issuers    store ‖ gateway                              see `xid_issuers`
 //!   table 51 foreign prepared transactions                               see `foreign_prepared`
+//!   table 52 jobs           kind ‖ subject     → owner, position, state  see `jobs`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -46,6 +47,7 @@ pub mod dropped;
 pub mod foreign_prepared;
 pub mod garbage;
 pub mod ids;
+pub mod jobs;
 pub mod journal;
 mod loading;
 pub mod past;
@@ -133,6 +135,7 @@ const STANDBY_MARK: u64 = 44;
 const CONFIGURATION: u64 = 47;
 const XID_ISSUERS: u64 = 49;
 const FOREIGN_PREPARED: u64 = 51;
+const JOBS: u64 = 52;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
 pub const BACKED_UP: [u64; 14] = [
     DESCRIPTORS,

@@ -1,7 +1,7 @@
 //! Writes the net changes of another cluster, the source, into one transaction of a [standby](super::standby).
 //!
 //! ```text
-//!   write_catalog … ─► write_rows … ─► finish: notes of dropped storage, the journal entry, the catalog version
+//!   write_catalog … ─► clear_returning_storage ─► write_rows … ─► finish: notes of dropped storage, the journal entry, the catalog version
 //! ```
 //!
 //! The standby counts its own catalog versions, and raises them only if a record has changed. So the values of
@@ -9,11 +9,14 @@
 //!
 //! The catalog comes first, because it decides which rows are kept. Those of a table that was created and dropped
 //! within the same changes would have no owner, and nothing would ever delete them.
+//!
+//! Storage may get an owner again: after a flashback, or because the source has given an index's oid to a new one. The
+//! log then has all of its keys. What the standby still keeps there for its own past is outdated, and is deleted first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kv::{Client, Txn};
+use kv::{Client, ScanOptions, Txn};
 use proto::keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, split_prefix};
 
 use super::{
@@ -27,7 +30,8 @@ use super::{
 };
 use crate::{
     TableDescriptor,
-    error::{SqlError, SqlResult},
+    error::SqlResult,
+    planted::{Planted, PlantedSlot},
     role::protection::SHARED,
     snapshot::{
         Change, Record,
@@ -205,6 +209,31 @@ impl Replay {
         Ok(changes)
     }
 
+    /// Withdraws the notes of the storage that has got an owner again, and deletes its keys in `txn`. Fails with 40001
+    /// while the standby's own deletion of it is under way.
+    pub async fn clear_returning_storage(&self, txn: &Txn, plant: PlantedSlot) -> SqlResult<()> {
+        let new_storage = Vec::from_iter(self.used_storage.difference(&self.former_storage).copied());
+        let mut returning = BTreeSet::new();
+        for batch in new_storage.chunks(BATCH_KEYS) {
+            returning.extend(dropped::withdraw(txn, batch, &[]).await?.into_keys());
+        }
+        if plant.has(Planted::StandbyKeepsStaleRows) {
+            return Ok(());
+        }
+
+        for storage in &returning {
+            if matches!(storage, Garbage::Index(id, _) if returning.contains(&Garbage::Storage(*id))) {
+                continue;
+            }
+            let mut scan = txn.scan(ScanOptions { range: storage.keys(), ..ScanOptions::default() });
+            while let Some(page) = scan.next_page().await? {
+                page.rows.into_iter().try_for_each(|(key, _)| txn.delete(key))?;
+                txn.make_room().await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Writes changes of rows, index entries, statistics and the public KV service in `txn`. Leaves out those of
     /// tables and indexes that the new catalog lacks.
     pub async fn write_rows(&mut self, txn: &Txn, changes: Vec<KeyChange>) -> SqlResult<()> {
@@ -244,15 +273,6 @@ impl Replay {
     pub async fn finish(self, txn: &Txn) -> SqlResult<Option<Version>> {
         if self.cluster_writes.is_empty() && self.databases.is_empty() {
             return Ok(None);
-        }
-
-        // The source uses an index's oid again once it has deleted the old entries. The standby may still have them.
-        for index in
-            self.used_storage.difference(&self.former_storage).filter(|range| matches!(range, Garbage::Index(..)))
-        {
-            if dropped::note_of(txn, *index).await?.is_some() {
-                return Err(SqlError::serialization("The entries of a dropped index must expire first."));
-            }
         }
 
         let unused = BTreeSet::from_iter(self.former_storage.difference(&self.used_storage).copied());

@@ -54,7 +54,7 @@ pub async fn first_orphan(
     let search = Box::pin(async {
         let mut join = AntiJoin::new(&txn, catalog, child, parent, key, &transaction.settings.time_zone)?;
         let mut scan = FullScan::new(&txn, child, &key.columns, false);
-        let mut job = ScanJob::new(gateway, child, JobKind::Validation);
+        let mut job = ScanJob::new(gateway, &transaction.backend, child, JobKind::Validation);
         while let Some(rows) = scan.next_batch().await? {
             if let Some(values) = join.first_orphan(&mut scan, rows).await? {
                 return Ok(Some(values));
@@ -116,7 +116,7 @@ async fn test_batches(
 
     let tests = Box::pin(async {
         let mut scan = FullScan::new(&txn, table, columns, false);
-        let mut job = ScanJob::new(gateway, table, JobKind::Validation);
+        let mut job = ScanJob::new(gateway, &transaction.backend, table, JobKind::Validation);
         while let Some(rows) = scan.next_batch().await? {
             test(&scan)?;
             job.advance(rows).await?;

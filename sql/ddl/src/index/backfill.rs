@@ -18,7 +18,7 @@ use catalog::{
     types::Datum,
 };
 use gateway::{Gateway, thread::yield_now};
-use kv::{CommitOptions, CommitTsFloor, JobKind, ScanOptions, SortedRunBuilder, Txn, WriteQuota};
+use kv::{CommitOptions, CommitTsFloor, ScanOptions, SortedRunBuilder, Txn, WriteQuota};
 use proto::{KeyRange, Timestamp};
 use table::{
     codec::{Entry, IndexCodec},
@@ -62,7 +62,7 @@ pub async fn load(
 
     let mut scan = FullScan::new(reader, table, &index.input_columns(), true);
     let mut has_entries = false;
-    let mut job = ScanJob::new(gateway, table, JobKind::IndexBuild);
+    let mut job = ScanJob::of_index(gateway, &transaction.backend, table, &index.descriptor.name);
     while let Some(rows) = scan.next_batch().await? {
         let had_entries = has_entries;
         let mut is_full = false;
@@ -142,7 +142,7 @@ pub async fn beside_writers(
     let clock = &gateway.config().clock;
     let mut rows = BATCH_ROWS;
     let mut last_progress = clock.now();
-    let mut job = ScanJob::new(gateway, table, JobKind::IndexBuild);
+    let mut job = ScanJob::of_index(gateway, &transaction.backend, table, &codec.descriptor.name);
     loop {
         match fill_batch(gateway, rebuild, &rest, rows, transaction.backend.resources.write_quota()).await {
             Ok(None) => {

@@ -392,7 +392,7 @@ fn default_partition(catalog: &CatalogSnapshot, table: u32) -> Option<u32> {
 
 /// Recomputes the partition constraints of the tables `roots` and of their partitions. Returns the ids of the partitions
 /// whose constraint changed.
-fn update_partition_constraints(pending: &mut PendingDdl, roots: Vec<u32>) -> SqlResult<Vec<u32>> {
+pub(crate) fn update_partition_constraints(pending: &mut PendingDdl, roots: Vec<u32>) -> SqlResult<Vec<u32>> {
     let mut changed = Vec::new();
     let catalog = Arc::clone(&pending.catalog);
     for id in roots.into_iter().flat_map(|root| catalog.with_partitions(root)).map(|table| table.id) {

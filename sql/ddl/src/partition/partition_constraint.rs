@@ -30,7 +30,7 @@ pub async fn settle(gateway: &Gateway, before: &CatalogSnapshot, pending: &mut P
 }
 
 /// Gives the tables `roots` and their partitions exactly the constraints that the foreign keys to their ancestors need.
-async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32>) -> SqlResult<()> {
+pub(crate) async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32>) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let members =
         BTreeSet::from_iter(roots.into_iter().flat_map(|id| catalog.with_partitions(id)).map(|member| member.id));

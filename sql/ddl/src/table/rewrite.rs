@@ -193,7 +193,7 @@ pub async fn rewrite(
     let copy = async {
         gateway.place_storage(super::placement::constrained_storage(&pending.catalog, &copier.target.table)).await?;
 
-        let mut job = ScanJob::new(gateway, old, JobKind::TableRewrite);
+        let mut job = ScanJob::new(gateway, &transaction.backend, old, JobKind::TableRewrite);
         copier.copy_snapshot(&reader, &mut job).await?;
         table::statistics::column::convert(gateway.client(), old, storage_id, &mappings).await?;
         if let Some(lock) = &transaction.late_lock {

@@ -3,10 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use kv::LockRelease;
+use catalog::error::{SqlError, SqlState};
+use kv::{Job, LockRelease};
 use proto::{
     Timestamp,
-    wire::{Progress, SessionState, SessionStatus},
+    wire::{JobState, Progress, SessionState, SessionStatus},
 };
 use table::{
     counters::{Counter, Counters},
@@ -38,6 +39,8 @@ pub(super) struct Activity {
     /// The last result of `pg_current_snapshot()`.
     pub(super) xid_snapshot: Option<(SnapshotRequest, Arc<XidSnapshot>)>,
     progress: Option<Progress>,
+    /// The jobs that the running statement has left unfinished. They end with its error.
+    interrupted_jobs: Vec<Job>,
     /// How long a lock wait must last to be logged (`deadlock_timeout`); `None` if `log_lock_waits` is off.
     pub(super) log_lock_waits_after: Option<Duration>,
     pending_times: PendingSessionTimes,
@@ -107,6 +110,11 @@ impl Backend {
         self.activity.lock().query_started_us >= time_us
     }
 
+    /// Returns when the session's last statement began, in microseconds since 1970.
+    pub fn statement_started_us(&self) -> u64 {
+        self.activity.lock().query_started_us
+    }
+
     /// Starts progress reporting for a COPY or an index build. A table or index id of 0 means none.
     pub fn begins_progress(&self, command: &str, table: u32, index: u32) {
         let progress = Progress { command: command.to_owned(), table, index, ..Progress::default() };
@@ -126,6 +134,23 @@ impl Backend {
         if let Some(progress) = &mut self.activity.lock().progress {
             progress.rows += rows as u64;
             progress.bytes += bytes as u64;
+        }
+    }
+
+    /// Keeps a job that the running statement has given up, until the statement's error is known.
+    pub fn interrupt_job(&self, job: Job) {
+        self.activity.lock().interrupted_jobs.push(job);
+    }
+
+    /// Ends the interrupted jobs with the `error` of their statement.
+    pub fn fail_interrupted_jobs(&self, error: &SqlError) {
+        let state = if error.sqlstate == SqlState::QUERY_CANCELED { JobState::Cancelled } else { JobState::Failed };
+        for job in std::mem::take(&mut self.activity.lock().interrupted_jobs) {
+            job.update_status(|status| {
+                status.set_state(state);
+                status.failures += 1;
+                status.last_error = error.to_string();
+            });
         }
     }
 
@@ -291,6 +316,7 @@ impl Activity {
         self.add_state_time(now_us);
         self.state = state;
         self.progress = None;
+        self.interrupted_jobs.clear();
         self.state_changed_us = now_us;
     }
 }

@@ -11,7 +11,7 @@ use rupg_func::Call;
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{
     Array, Value,
-    oid::{BOOL, BPCHAR, OID, TEXT, VARCHAR, VOID},
+    oid::{BOOL, BPCHAR, INT8, OID, TEXT, VARCHAR, VOID},
 };
 
 use crate::{
@@ -148,6 +148,9 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     ),
     (16_102, Implementation::SessionCalled(|_, arguments, host| host.call("resume_jobs", &[], arguments, VOID))),
     (16_103, Implementation::SessionCalled(|_, arguments, host| host.call("resume_jobs", &[TEXT], arguments, VOID))),
+    (16_105, Implementation::SessionCalled(|_, arguments, host| host.call("pause_job", &[INT8], arguments, VOID))),
+    (16_106, Implementation::SessionCalled(|_, arguments, host| host.call("resume_job", &[INT8], arguments, VOID))),
+    (16_107, Implementation::SessionCalled(|_, arguments, host| host.call("cancel_job", &[INT8], arguments, VOID))),
     (domains::CHECK_FUNCTION, Implementation::Called(domains::check)),
     // `pg_logical_slot_get_changes`, `pg_logical_slot_peek_changes` and their binary forms.
     (3782, Implementation::SessionRecords),
@@ -395,7 +398,7 @@ pub fn function_row(function: u32) -> Option<Arc<catalog::Function>> {
 /// such a type. A cast from text to it is a call of [`kernels::cast_from_text`], which checks the domains within the
 /// value and the depth of a `jsonpath`.
 fn needs_checked_input(type_oid: u32) -> bool {
-    use rupg_types::oid::{INT2, INT4, INT8, INTERVAL, JSONPATH, NUMERIC};
+    use rupg_types::oid::{INT2, INT4, INTERVAL, JSONPATH, NUMERIC};
 
     let Some(row) = catalog::type_of(type_oid) else { return false };
     let parts = [

@@ -85,5 +85,6 @@ pub use self::{
     query::remote_rows::RemoteRowsStatement,
     settings::{connection_settings::ConnectionSettings, start_options::asks_for_replication},
     state::{ApplyRole, TransactionStatus},
+    utility::flashback::restore::TableRestore,
     walsender::{CommandOutput, CommandResponse, StreamMessage, WalSender},
 };

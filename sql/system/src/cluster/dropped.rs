@@ -34,6 +34,7 @@ pub(super) async fn add_dropped_rows(
             Operation::Drop => "drop",
             Operation::Truncate => "truncate",
             Operation::Rewrite => "rewrite",
+            Operation::Flashback => "flashback",
         };
         let dropped_ms = history.unix_ms(seen_ts);
         rows.push(&[

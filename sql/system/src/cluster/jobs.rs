@@ -6,12 +6,13 @@ use catalog::{
     CatalogSnapshot,
     error::SqlResult,
     role::acl,
+    store::jobs,
     system_table::{SystemTable, text},
     types::Datum,
 };
 use proto::{
     keyspace::{SQL_KEYSPACE, table_prefix},
-    wire::{JobKind, JobState, ListJobsRequest, gateway_request::Body},
+    wire::JobState,
 };
 use table::codec::key_text::HIDDEN;
 
@@ -20,8 +21,8 @@ use super::{
     sessions::timestamp_datum,
 };
 
-/// Adds a row for each background job of the nodes that answer. A job's error message may contain a key or a value,
-/// so only those who may read the job's whole table see it.
+/// Adds a row for each background job. A job's error message may contain a key or a value, so only those see it who
+/// may read the job's whole table, or whose statement the job is.
 pub(super) async fn add_job_rows(
     rows: &mut SystemTable,
     client: &kv::Client,
@@ -32,47 +33,34 @@ pub(super) async fn add_job_rows(
     let branches =
         BTreeMap::from_iter(branches.map(|branch| (table_prefix(SQL_KEYSPACE, branch.unique_id()), branch.name)));
 
-    let gateways = client.ask_gateways(Body::ListJobs(ListJobsRequest {})).await?;
-    for job in gateways.iter().flat_map(|gateway| &gateway.jobs) {
+    for job in jobs::list(client).await? {
         let table = table_containing_key(catalog, &job.key);
-        let sees_errors = catalog.is_superuser() || table.is_some_and(|table| catalog.has_whole(table, acl::SELECT));
-        let (kind, unit) = match job.kind() {
-            JobKind::DroppedData => ("space reclamation", "ranges"),
-            JobKind::OldVersions => ("old versions", "regions"),
-            JobKind::OldLocks => ("old locks", "pages"),
-            JobKind::Statistics => ("statistics", "rows"),
-            JobKind::ColumnBlocks => ("column blocks", "blocks"),
-            JobKind::Validation => ("validation", "rows"),
-            JobKind::IndexBuild => ("index build", "rows"),
-            JobKind::TableRewrite => ("table rewrite", "rows"),
-            JobKind::ExpiredRows => ("expired rows", "rows"),
-            JobKind::BranchFill => ("branch filling", "keys"),
-        };
-        let state = match job.state() {
-            JobState::Queued => "queued",
-            JobState::Running => "running",
-            JobState::Retrying => "retrying",
-            JobState::Succeeded => "succeeded",
-            JobState::Failed => "failed",
-        };
+        let is_own = job.role_oid != 0 && catalog.acts_as(catalog.user(), job.role_oid);
+        let sees_errors =
+            catalog.is_superuser() || is_own || table.is_some_and(|table| catalog.has_whole(table, acl::SELECT));
         let last_error = if sees_errors { &job.last_error } else { HIDDEN };
+        let is_undoable = job.undo_ts != 0 && job.state() == JobState::Succeeded;
 
         rows.push(&[
             ("store_id", int_datum(job.store_id)),
-            ("job_id", int_datum(job.id)),
-            ("kind", text(kind)),
+            ("job_id", int_datum(job.shown_id())),
+            ("kind", text(job.kind().name())),
             ("table_schema", table.map_or(Datum::Null, |table| text(&table.schema))),
             ("table_name", table.map_or(Datum::Null, |table| text(&table.name))),
-            ("state", text(state)),
+            ("state", text(job.state().name())),
             ("done", int_datum(job.done)),
             ("total", if job.total == 0 { Datum::Null } else { int_datum(job.total) }),
-            ("unit", text(unit)),
+            ("unit", text(job.kind().unit())),
             ("batches", int_datum(job.batches)),
             ("failures", int_datum(job.failures)),
             ("last_error", if job.last_error.is_empty() { Datum::Null } else { text(last_error) }),
             ("started", timestamp_datum(job.started_us)),
             ("finished", timestamp_datum(job.finished_us)),
             ("branch", branches.get(&job.key).map_or(Datum::Null, text)),
+            ("index_name", table.filter(|_| !job.index_name.is_empty()).map_or(Datum::Null, |_| text(&job.index_name))),
+            ("database", catalog.database_by_id(job.database_id).map_or(Datum::Null, |database| text(&database.name))),
+            ("is_durable", Datum::Bool(job.is_durable)),
+            ("undo_as_of", if is_undoable { text(proto::Timestamp(job.undo_ts).to_string()) } else { Datum::Null }),
         ]);
     }
     Ok(())

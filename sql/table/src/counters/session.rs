@@ -194,6 +194,11 @@ impl SessionCounters {
         }
     }
 
+    /// Notes that the table with this oid has got other rows, of an unknown number. So it is analysed soon.
+    pub fn replaced_rows(&self, oid: u32) {
+        self.node.add(Counter::Unanalysed, oid, u32::MAX.into());
+    }
+
     /// Notes that the commit leaves out all rows that the transaction has written to `table`, which was empty before.
     pub fn discarded_rows(&self, table: &TableDescriptor) {
         self.truncated(table.id);

@@ -56,7 +56,7 @@ pub(super) async fn cached_objects(client: &Client, database: u32, ids: &[u32]) 
 
 impl Statistics {
     /// Creates an empty cache. Automatic analyses run on the runtime `background`. If that is `None`, they run in the
-    /// task of [`Statistics::keep_fresh`].
+    /// task that calls [`Statistics::analyze_automatically`].
     pub fn new(client: Client, clock: Arc<dyn Clock>, background: Option<Handle>, counters: Arc<NodeCounters>) -> Self {
         let cache = Mutex::new(Cache { entries: LruCache::unbounded(), bytes: 0 });
         Statistics {

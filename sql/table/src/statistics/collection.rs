@@ -92,11 +92,9 @@ impl Statistics {
         table: &Table,
         options: &AnalyzeOptions,
         evaluator: Option<SharedEvaluator<'_>>,
-        job: Option<Job>,
+        job: Option<&Job>,
     ) -> SqlResult<Vec<SqlError>> {
-        let sampled = self.sample_and_store(table, options, evaluator, job.as_ref()).await;
-        let sampled = if let Some(job) = job { job.end(sampled) } else { sampled };
-        let (narrow, warnings) = sampled?;
+        let (narrow, warnings) = self.sample_and_store(table, options, evaluator, job).await?;
 
         let counter = if options.automatic { Counter::AutomaticAnalyses } else { Counter::Analyses };
         self.counters.of(options.catalog.database_id()).add(counter, table.id, 1);

@@ -20,7 +20,7 @@
 //! added. An analysis ends with a scan that makes the region leaders build their columnar cache for the narrow columns,
 //! so that the first query finds it ready.
 //!
-//! A gateway leaves a table alone while another one analyses it, and for a minute afterwards. It keeps its own count of
+//! Each automatic analysis is a durable job (`gateway::jobs`). A gateway that does not get it keeps its own count of
 //! changes, and tries again at its next check.
 
 mod analysis;
@@ -68,6 +68,7 @@ use crate::{
 
 pub use self::{
     analysis::AnalyzeOptions,
+    automatic::StaleTable,
     preload::{BLOCKS_FROM_ROWS, NARROW_BYTES},
     sample::{ColumnSummary, Sampler, Summary},
     sample_column::SampleColumn,

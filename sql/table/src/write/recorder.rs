@@ -280,6 +280,11 @@ impl<'a> TableRecorder<'a> {
     }
 }
 
+/// Records a write of the stored row `key` of the table with this id, if `txn` records that table's changes.
+pub fn record_row(txn: &Txn, table: u32, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) -> SqlResult<()> {
+    TableRecorder::new(txn, table).map_or(Ok(()), |recorder| recorder.record(key, old, new))
+}
+
 /// Returns the ids of the tables and objects that `changes` make, alter or drop.
 fn changed_ids(changes: &CatalogChanges) -> Vec<u32> {
     let tables = changes.put.iter().chain(&changes.dropped).map(|table| table.id);

@@ -116,6 +116,40 @@ def resume_branch(turn):
     turn.site.drop_database(name)
 
 
+@step("FLASHBACK", "flaredb.cancel_job()", since=9)
+def flash_back(turn):
+    name = turn.site.fresh("undone")
+    turn.sql.run(f"CREATE TABLE {name} AS SELECT generate_series(1, 10) AS k")
+    turn.sql.run(f"DROP TABLE {name}")
+    turn.sql.run(f"FLASHBACK TABLE {name} TO BEFORE DROP")
+    # Otherwise the job would hold the safe point back for a day.
+    turn.sql.run("SELECT flaredb.cancel_job(job_id) FROM flaredb.jobs WHERE undo_as_of IS NOT NULL")
+    turn.sql.expect(f"SELECT count(*) FROM {name}", 10)
+    yield
+
+    turn.sql.run(f"DROP TABLE {name}")
+
+
+@step("ctl job list", "ctl job pause", "ctl job resume", "ctl job cancel", "flaredb.pause_job()", "flaredb.resume_job()", since=9)
+def steer_job(turn):
+    name = turn.site.fresh("slow")
+    options = "ttl_expiration_expression = 'e', ttl_job_interval = '1s', ttl_delete_rate_limit = 1"
+    turn.sql.run(f"CREATE TABLE {name} WITH ({options}) AS SELECT now() AS e FROM generate_series(1, 1000)")
+    jobs = f"FROM flaredb.jobs WHERE table_name = '{name}' AND kind = 'expired rows'"
+    job = until("a job deletes", lambda: turn.sql.value(f"SELECT max(job_id) {jobs} AND finished IS NULL"))
+
+    turn.sql.run("SELECT flaredb.pause_job(%s)", job)
+    turn.source.ctl("job", "resume", str(job))
+    turn.source.ctl("job", "pause", str(job))
+    states = {listed["id"]: listed["state"] for listed in turn.source.ctl("job", "list")}
+    require(states.get(job) == "paused", f"the job {job} is not paused: {states}")
+    yield
+
+    turn.sql.run("SELECT flaredb.resume_job(%s)", job)
+    turn.source.ctl("job", "cancel", str(job))
+    turn.sql.run(f"DROP TABLE {name}")
+
+
 @step("flaredb.check_table()")
 def check_table(turn):
     faults = turn.sql.run(f"SELECT * FROM flaredb.check_table('ledger_{turn.database}')")

@@ -143,6 +143,14 @@ impl Connection {
         self.read_results().await
     }
 
+    /// Runs `sql` like [`Self::query`], and ignores its rows.
+    pub async fn perform(&mut self, sql: &str) -> Result<(), SqlError> {
+        self.session.simple(sql).await?;
+        while self.session.next().await?.is_some() {}
+        self.had_warning = !self.session.take_notices().is_empty();
+        Ok(())
+    }
+
     /// Runs a statement with Bind, Execute and Sync. It is prepared on first use.
     pub async fn run(&mut self, sql: &'static str, params: &[i64]) -> Result<Answer, SqlError> {
         self.had_warning = false;

@@ -18,7 +18,12 @@ struct CheckedWorkload<W>(Arc<W>);
 
 /// Returns the workload `W`, extended by a final `flaredb.check_table` of all tables. Any inconsistency fails the run.
 pub fn checked<W: Workload<SqlClient> + Default>() -> Arc<dyn Workload<SqlClient>> {
-    Arc::new(CheckedWorkload(Arc::new(W::default())))
+    with_check(W::default())
+}
+
+/// Like [`checked`], for a given `workload`.
+pub fn with_check(workload: impl Workload<SqlClient>) -> Arc<dyn Workload<SqlClient>> {
+    Arc::new(CheckedWorkload(Arc::new(workload)))
 }
 
 impl<W: Workload<SqlClient>> Workload<SqlClient> for CheckedWorkload<W> {

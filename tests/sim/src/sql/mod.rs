@@ -17,6 +17,7 @@ mod branches;
 mod connection;
 mod deferred_constraints;
 mod exclusion;
+mod expiry;
 mod foreign_keys;
 mod index_lookups;
 mod indexed;
@@ -29,6 +30,7 @@ mod prepared;
 mod registers;
 mod schema;
 mod sessions;
+mod undo;
 mod warehouse;
 
 use std::{sync::Arc, time::Duration};
@@ -52,10 +54,11 @@ pub use branches::BranchWorkload;
 pub use connection::{Answer, Connection, SqlClient};
 pub use deferred_constraints::DeferredConstraintWorkload;
 pub use exclusion::ExclusionWorkload;
+pub use expiry::ExpiryWorkload;
 pub use foreign_keys::ForeignKeyWorkload;
 pub use index_lookups::IndexLookupWorkload;
 pub use indexed::{IndexWorkload, long_memory};
-pub use integrity::checked;
+pub use integrity::{checked, with_check};
 pub use large_writes::LargeWriteWorkload;
 pub use lists::Lists;
 pub use migrations::Migrations;
@@ -63,6 +66,7 @@ pub use placement::{Placement, ZONES};
 pub use prepared::PreparedWorkload;
 pub use schema::Schema;
 pub use sessions::{SessionActions, Sessions};
+pub use undo::{StandbyWorkload, UndoWorkload};
 pub use warehouse::Warehouse;
 
 /// The pause before retrying to start a node's SQL layer.
@@ -160,6 +164,7 @@ impl Application for Gateways {
             }
 
             node.serve_gateway(gateway);
+            world.spawn(owner, ttl::run(Arc::clone(&sql_node), Arc::default(), Box::pin(std::future::pending())));
             world.count("gateways started", 1);
             Ok(SqlClient::new(sql_node, node.client(), world))
         })

@@ -60,6 +60,13 @@ pub struct Sessions<D> {
     stopped: AtomicBool,
 }
 
+impl<D> Sessions<D> {
+    /// Creates the workload of `actions`.
+    pub fn new(actions: D) -> Self {
+        Sessions { actions, stopped: AtomicBool::new(false) }
+    }
+}
+
 impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
     fn prepare(self: Arc<Self>, mut client: SqlClient) -> BoxFuture<'static, Result<(), String>> {
         Box::pin(async move { self.actions.prepare(&mut client).await.map_err(|error| error.to_string()) })

@@ -482,6 +482,21 @@ mod gateways {
     }
 
     #[test]
+    fn a_flashback_without_its_last_search_is_found() {
+        must_be_found_by(Kind::Undo, 10, Bug::Sql(Sql::FlashbackSkipsLastSearch), |reason| reason.contains("sum to"));
+    }
+
+    #[test]
+    fn a_standby_that_keeps_rows_of_returning_storage_is_found() {
+        must_be_found(Kind::Undo, 10, Bug::Sql(Sql::StandbyKeepsStaleRows));
+    }
+
+    #[test]
+    fn a_job_that_outlives_its_term_is_found() {
+        must_be_found_by(Kind::Expiry, 10, Bug::Sql(Sql::JobIgnoresTerm), |reason| reason.contains("stayed paused"));
+    }
+
+    #[test]
     fn looking_for_a_parent_without_a_lock_is_found() {
         must_be_found(Kind::ForeignKey, 10, Bug::Sql(Sql::SkipParentLock));
     }

@@ -490,6 +490,19 @@ fn a_branch_equals_an_eager_copy() {
 
 #[cfg(feature = "sql")]
 #[test]
+fn slots_and_standbys_follow_flashbacks() {
+    let of_source = ["flashbacks", "dropped tables brought back", "snapshots released", "slots read"];
+    suite(Kind::Undo, &[&of_source[..], &["restores", "steps applied", "sums seen on the standby"]].concat());
+}
+
+#[cfg(feature = "sql")]
+#[test]
+fn expired_rows_go_while_their_job_is_steered() {
+    suite(Kind::Expiry, &["rows inserted", "jobs paused", "jobs cancelled"]);
+}
+
+#[cfg(feature = "sql")]
+#[test]
 fn prepared_transactions_end_as_decided() {
     suite(
         Kind::Prepared,

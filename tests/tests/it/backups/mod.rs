@@ -9,4 +9,5 @@ mod placement;
 pub(crate) mod point_in_time;
 mod prepared;
 mod restore_database;
+mod restore_table;
 mod standby;

@@ -211,6 +211,32 @@ async fn one_node_runs_the_job_and_another_takes_over() {
     let address = rows(&client, &format!("{runner} AND done > 0)")).await;
     let victim = cluster.nodes().iter().position(|node| node.address() == address).expect("a node runs the job");
     let client = cluster.nodes()[(victim + 1) % 3].connect().await.expect("the cluster is ready");
+    let job = rows(&client, &format!("SELECT concat(job_id, ' AND done > ', done + 5) FROM {JOBS}")).await;
     cluster.kill(victim);
-    wait_for(&client, &format!("SELECT sum(done) > 0 FROM {JOBS}"), "true").await;
+    wait_for(&client, &format!("SELECT count(*) FROM {JOBS} AND job_id = {job}"), "1").await;
+}
+
+#[tokio::test]
+async fn a_paused_job_outlasts_a_restart_and_a_rewrite() {
+    let (mut cluster, client) = start(1).await;
+    let setup = format!(
+        "CREATE TABLE t (k int PRIMARY KEY, e timestamptz) WITH ({TTL}, ttl_delete_rate_limit = 1);
+        INSERT INTO t SELECT generate_series(1, 200), now(); CREATE ROLE other"
+    );
+    rows(&client, &setup).await;
+    wait_for(&client, &format!("SELECT count(*) FROM {JOBS} AND done > 0"), "1").await;
+    let id = rows(&client, &format!("SELECT job_id::text FROM {JOBS}")).await;
+    assert_eq!(refusal(&client, &format!("SET ROLE other; SELECT flaredb.pause_job({id})")).await, "42501");
+    assert_eq!(cluster.nodes()[0].ctl(&["job", "pause", &id]).unwrap()["state"], "paused");
+
+    cluster.kill(0);
+    cluster.start(0);
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "ALTER TABLE t ALTER k TYPE bigint").await;
+    rows(&client, "ALTER TABLE t RESET (ttl_delete_rate_limit)").await;
+    assert_eq!(rows(&client, &format!("SELECT string_agg(state, ' ') FROM {JOBS}")).await, "paused");
+
+    rows(&client, &format!("SELECT flaredb.cancel_job({id})::text")).await;
+    wait_for(&client, "SELECT count(*) FROM t", "0").await;
 }

@@ -195,3 +195,29 @@ async fn the_privilege_for_the_past_waits_for_its_cluster_version() {
     }
     assert_eq!(rows(&client, is_unsealed).await, "false");
 }
+
+/// A node of the previous release knows neither the records of jobs, nor that a dropped table can return.
+#[tokio::test]
+async fn flashback_and_durable_jobs_wait_for_their_cluster_version() {
+    const FLASHBACK: &str = "FLASHBACK TABLE t TO BEFORE DROP";
+    let mut cluster = Cluster::launch_with(1, &[&build_flag(OLDEST, OLDEST)], false);
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "CREATE TABLE t AS SELECT 'kept' AS v").await;
+    rows(&client, "DROP TABLE t").await;
+
+    restart_as(&mut cluster, 0, &build_flag(OLDEST, LATEST)).await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    for sql in [FLASHBACK, "SELECT flaredb.pause_job(1)"] {
+        assert_eq!(refusal(&client, sql).await, "55000", "{sql}");
+    }
+
+    wait::until("the upgrade is finalized", READY_LIMIT, || async {
+        let answer = cluster.nodes()[0].ctl(&["cluster", "finalize-upgrade"])?;
+        ensure!(answer["cluster_version"] == LATEST, "PD knows no new build yet");
+        Ok(())
+    })
+    .await;
+    client.batch_execute(FLASHBACK).await.unwrap();
+    assert_eq!(rows(&client, "TABLE t").await, "kept");
+}

@@ -81,7 +81,7 @@ async fn sql_takes_the_units_of_the_flags() {
     for (name, value, shown) in [
         ("gc_retention", "3600", "1h"),
         ("gc_retention", "'30days'", "30d"),
-        ("gc_retention", "DEFAULT", "10min"),
+        ("gc_retention", "DEFAULT", "1h"),
         ("down_after", "'1h 30min'", "90min"),
         ("split_size", "'1GiB'", "1GB"),
         ("split_size", "64", "64MB"),

@@ -33,7 +33,7 @@ fn declared_constraints<'a>(tables: &BTreeMap<u32, &'a Table>, mut table: &'a Ta
 
 impl DatabaseCopy<'_> {
     /// Returns the constraints of the copies that store rows, in the order of `self.tables`.
-    fn constraints_of_copies(&self) -> Vec<Option<String>> {
+    pub(super) fn constraints_of_copies(&self) -> Vec<Option<String>> {
         let by_id = BTreeMap::from_iter(self.tables.iter().map(|table| (table.new.id, &table.new)));
         let mut all = Vec::new();
         for table in &self.tables {
@@ -75,10 +75,9 @@ impl DatabaseCopy<'_> {
         Ok(())
     }
 
-    /// Places the storage of the copies, and lists it as unpublished. Fails with 55000 if the stores are lacking.
-    pub(super) async fn place_tables(&mut self, on_misplaced: OnMisplaced) -> SqlResult<()> {
+    /// Places the storage of the copies by `all` their constraints, and lists it as unpublished. Fails with 55000 if the stores are lacking.
+    pub(super) async fn place_tables(&mut self, all: Vec<Option<String>>, on_misplaced: OnMisplaced) -> SqlResult<()> {
         let of_cluster = self.pending.catalog.cluster_constraints();
-        let all = self.constraints_of_copies();
 
         let mut storage = StorageConstraints::new();
         for (table, constraints) in self.tables.iter().zip(all) {

@@ -74,6 +74,9 @@ impl DatabaseCopy<'_> {
         for (_, sequence) in &self.sequences {
             catalog.put_sequence(Arc::clone(sequence));
         }
+        for table in self.source.catalog.tables().filter(|table| !self.is_selected(table.id)) {
+            catalog.put(Arc::clone(table));
+        }
         for table in &self.tables {
             catalog.put(Arc::clone(&table.new));
         }
@@ -115,7 +118,7 @@ impl DatabaseCopy<'_> {
 
         let rewrite = Rewrite { new, sources, checks: Vec::new() };
         let mut copier = RowCopier::new(self.gateway, self.backend, &loaded, rewrite, settings.clone(), &settings);
-        let mut job = ScanJob::new(self.gateway, &loaded, JobKind::TableRewrite);
+        let mut job = ScanJob::new(self.gateway, self.backend, &loaded, JobKind::TableRewrite);
         copier.copy_snapshot(&self.gateway.client().begin().await?, &mut job).await?;
         job.succeed();
         Ok(())

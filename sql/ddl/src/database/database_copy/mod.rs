@@ -43,13 +43,14 @@ use proto::{
     keyspace::{SQL_KEYSPACE, TABLE_PREFIX_LEN, TOAST_INDEX, split_prefix, table_prefix},
 };
 
-use self::{loader::RawLoader, roles::RoleMapping};
-use crate::PendingDdl;
+use self::loader::RawLoader;
+use crate::{PendingDdl, table::placement::has_shared_rows};
 
 pub use self::{
     properties::TemplateProperties,
     records::{RecordCursor, RecordSource, Records},
 };
+pub(crate) use self::{properties::copy_settings, roles::RoleMapping};
 
 /// Where the original of a copy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +104,8 @@ struct DatabaseCopy<'a> {
     pending: &'a mut PendingDdl,
     source: SourceDatabase<'a>,
     new_database: &'a Database,
+    /// The ids of what is copied; `None` for the whole database.
+    selection: Option<&'a BTreeSet<u32>>,
     roles: RoleMapping<'a>,
     objects: Vec<Object>,
     /// Each sequence of the original, and its copy.
@@ -121,32 +124,7 @@ pub async fn copy(
     new: &Database,
     on_misplaced: OnMisplaced,
 ) -> SqlResult<Vec<String>> {
-    let is_backup = original.kind == SourceKind::Backup;
-    let lacks_rows = match original.kind {
-        SourceKind::Template => original.database.lacks_source(),
-        SourceKind::Branch(_) => false,
-        SourceKind::Backup => original.database.is_missing_from_backups(),
-    };
-    if lacks_rows {
-        original.database.check_filled("copy")?;
-    }
-    if is_backup {
-        store::ids::skip_past(gateway.client(), original.catalog).await?;
-    }
-
-    let mut job = DatabaseCopy {
-        gateway,
-        backend,
-        txn,
-        roles: RoleMapping::new(original.catalog.roles(), Arc::clone(pending.catalog.roles()), original.kind),
-        pending,
-        source: original,
-        new_database: new,
-        objects: original.catalog.objects().filter(|object| is_copied(object, original.catalog)).cloned().collect(),
-        sequences: Vec::new(),
-        tables: Vec::new(),
-    };
-
+    let mut job = DatabaseCopy::begin((gateway, backend, txn), pending, original, new, None).await?;
     job.copy_descriptors().await?;
     job.copy_protections().await?;
     match original.kind {
@@ -161,7 +139,7 @@ pub async fn copy(
         }
     }
 
-    job.place_tables(on_misplaced).await?;
+    job.place_tables(job.constraints_of_copies(), on_misplaced).await?;
     job.copy_records(records).await?;
     match original.kind {
         SourceKind::Template => job.check_rows_kept().await?,
@@ -178,8 +156,34 @@ pub async fn copy(
     Ok(job.roles.created)
 }
 
+/// Copies the tables and sequences among `ids` from a backup, for the database whose catalog will be `target`. Returns
+/// the descriptors of the copies. `pending` only lists their storage.
+pub(crate) async fn copy_relations(
+    context: (&Gateway, &Backend, &Txn),
+    pending: &mut PendingDdl,
+    (original, records): (SourceDatabase<'_>, &mut dyn RecordSource),
+    (ids, target): (&BTreeSet<u32>, &CatalogSnapshot),
+    on_misplaced: OnMisplaced,
+) -> SqlResult<(Vec<Table>, Vec<Sequence>)> {
+    let database = target.database_by_id(target.database_id()).ok_or_else(|| store::corrupt("a database's record"))?;
+    let mut job = DatabaseCopy::begin(context, pending, original, database, Some(ids)).await?;
+    job.copy_descriptors().await?;
+    job.set_foreign_values_aside().await?;
+
+    let constraints_of = |copy: &TableCopy| {
+        let table = target.by_id(copy.new.id).filter(|table| has_shared_rows(table))?;
+        target.declared_constraints(table).map(str::to_owned)
+    };
+    job.place_tables(job.tables.iter().map(constraints_of).collect(), on_misplaced).await?;
+    job.copy_records(records).await?;
+    job.convert_foreign_values().await?;
+
+    let sequences = job.sequences.into_iter().map(|(_, sequence)| sequence).collect();
+    Ok((job.tables.into_iter().map(|table| table.new).collect(), sequences))
+}
+
 /// Returns whether a copy of the database with this `catalog` has the object.
-fn is_copied(object: &Object, catalog: &CatalogSnapshot) -> bool {
+pub(crate) fn is_copied(object: &Object, catalog: &CatalogSnapshot) -> bool {
     // Comments and the conditions of policies are not in the schema of their relation.
     let is_temporary_owner = |id: u32| {
         let schema = catalog.by_id(id).map(|table| &table.schema);
@@ -224,13 +228,55 @@ fn is_live_key(table: &TableDescriptor, key: &[u8]) -> bool {
     })
 }
 
-impl DatabaseCopy<'_> {
+impl<'a> DatabaseCopy<'a> {
+    /// Fails with 55000 if the source lacks rows.
+    async fn begin(
+        (gateway, backend, txn): (&'a Gateway, &'a Backend, &'a Txn),
+        pending: &'a mut PendingDdl,
+        source: SourceDatabase<'a>,
+        new_database: &'a Database,
+        selection: Option<&'a BTreeSet<u32>>,
+    ) -> SqlResult<Self> {
+        let lacks_rows = match source.kind {
+            SourceKind::Template => source.database.lacks_source(),
+            SourceKind::Branch(_) => false,
+            SourceKind::Backup => source.database.is_missing_from_backups(),
+        };
+        if lacks_rows {
+            source.database.check_filled("copy")?;
+        }
+        if source.kind == SourceKind::Backup {
+            store::ids::skip_past(gateway.client(), source.catalog).await?;
+        }
+
+        Ok(DatabaseCopy {
+            gateway,
+            backend,
+            txn,
+            roles: RoleMapping::new(source.catalog.roles(), Arc::clone(pending.catalog.roles()), source.kind),
+            pending,
+            source,
+            new_database,
+            selection,
+            objects: source.catalog.objects().filter(|object| is_copied(object, source.catalog)).cloned().collect(),
+            sequences: Vec::new(),
+            tables: Vec::new(),
+        })
+    }
+
+    fn is_selected(&self, id: u32) -> bool {
+        self.selection.is_none_or(|ids| ids.contains(&id))
+    }
+
     /// Copies the descriptors of tables and sequences, and gives them new storage ids.
     async fn copy_descriptors(&mut self) -> SqlResult<()> {
         let catalog = self.source.catalog;
-        let mut tables = Vec::from_iter(catalog.tables().filter(|table| is_permanent(&table.schema)));
+        let mut tables =
+            Vec::from_iter(catalog.tables().filter(|table| is_permanent(&table.schema) && self.is_selected(table.id)));
         tables.sort_by_key(|table| table.storage_id);
-        let sequences = Vec::from_iter(catalog.sequences().filter(|sequence| is_permanent(&sequence.schema)));
+        let sequences = Vec::from_iter(
+            catalog.sequences().filter(|sequence| is_permanent(&sequence.schema) && self.is_selected(sequence.id)),
+        );
         if tables.is_empty() && sequences.is_empty() {
             return Ok(());
         }
@@ -318,11 +364,14 @@ impl DatabaseCopy<'_> {
             record(key(self.source.database.id), key(self.new_database.id))
         };
 
-        let mut all = vec![(store::rows_of(self.source.database.large_objects), Destination::LargeObjects)];
+        let large_objects = (store::rows_of(self.source.database.large_objects), Destination::LargeObjects);
+        let mut all = Vec::from_iter(self.selection.is_none().then_some(large_objects));
         for (old, new) in &self.sequences {
             all.push(record(store::sequence::value_key(old), store::sequence::value_key(new)));
         }
-        for object in self.objects.iter().filter(|object| object.kind == ObjectKind::Statistics) {
+        for object in
+            self.objects.iter().filter(|object| object.kind == ObjectKind::Statistics && self.is_selected(object.id))
+        {
             all.push(record_of_oid(OBJECT_STATISTICS, object.id));
         }
 
@@ -352,8 +401,8 @@ impl DatabaseCopy<'_> {
             return Err(error);
         }
 
-        // A conversion reads committed rows.
-        let is_read_back = self.tables.iter().any(TableCopy::is_converted);
+        // A conversion reads committed rows, and so does the flashback that publishes a selection.
+        let is_read_back = self.selection.is_some() || self.tables.iter().any(TableCopy::is_converted);
         loader.finish((!is_read_back).then_some(self.txn)).await
     }
 

@@ -70,7 +70,7 @@ impl TemplateProperties {
 
 /// Adds `settings` to the database with the id `database`. `role_here` gives a role's oid in this cluster; the settings
 /// of a role without one are left out.
-pub(super) fn copy_settings<'a>(
+pub(crate) fn copy_settings<'a>(
     pending: &mut PendingDdl,
     settings: impl Iterator<Item = &'a SettingDefault>,
     database: u32,

@@ -17,8 +17,11 @@ use pg::embedded_roles::{REGROLE, map_roles};
 use super::SourceKind;
 use crate::{PendingDdl, table::rewrite::Mapping};
 
+/// An oid that is neither drawn nor that of a built-in role or of PUBLIC.
+const NO_ROLE: u32 = 1;
+
 /// Maps the oids of the original's roles to those of this cluster's roles.
-pub(super) struct RoleMapping<'a> {
+pub(crate) struct RoleMapping<'a> {
     source_roles: &'a Roles,
     /// The original's roles that have another oid or none in this cluster, each with that oid.
     moved_roles: BTreeMap<u32, Option<u32>>,
@@ -42,6 +45,12 @@ impl<'a> RoleMapping<'a> {
             }
         }
         RoleMapping { source_roles: original, moved_roles, created: Vec::new() }
+    }
+
+    /// Maps the roles that this cluster lacks to an oid which no role has.
+    pub fn without_missing(mut self) -> Self {
+        self.moved_roles.values_mut().for_each(|oid| _ = oid.get_or_insert(NO_ROLE));
+        self
     }
 
     /// Returns the oid that one of the original's roles has in this cluster, if it exists here.

@@ -49,6 +49,12 @@ const OF_TYPES: [(u32, &str, u32); 7] = [
     (13_219, "_pg_interval_type", TEXT),
 ];
 
+/// Returns the row of a function that steers a durable job.
+fn job_function(number: u32, name: &'static str) -> ProcRow {
+    let row = internal(number, name, &[INT8], VOID);
+    ProcRow { namespace: FLAREDB, volatile: b'v', strict: true, argnames: Some(&["job_id"]), ..row }
+}
+
 /// Returns the row of an internal function that is immutable and not strict.
 fn internal(number: u32, name: &'static str, argtypes: &'static [u32], rettype: u32) -> ProcRow {
     ProcRow {
@@ -122,6 +128,9 @@ pub(crate) fn own_rows() -> &'static [ProcRow] {
                 argnames: Some(&["store_id", "may_stop", "reason", "stores", "regions"]),
                 ..information_schema_function(16_104, "may_stop", &[INT8], RECORD)
             },
+            job_function(16_105, "pause_job"),
+            job_function(16_106, "resume_job"),
+            job_function(16_107, "cancel_job"),
             ProcRow {
                 retset: true,
                 allargtypes: Some(&[ANYARRAY, ANYELEMENT, INT4]),

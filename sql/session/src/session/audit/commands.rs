@@ -5,7 +5,7 @@ use pg::{
     ParsedStatement,
     ast::{DiscardMode, Node, ObjectType, TransactionStmtKind, VariableSetKind},
 };
-use syntax::{Command, namespace_grant, parse_one, split_points};
+use syntax::{Command, flashback, namespace_grant, parse_one, split_points};
 
 use super::entry::{Entry, UNKNOWN_COMMAND};
 use crate::{
@@ -34,9 +34,12 @@ impl AuditedCommand {
         }
 
         let Some(parsed) = parse_statement(sql) else {
-            // Only grants on namespaces and SPLIT have no tree.
-            let is_grant = namespace_grant::parse(sql).is_some();
-            return Some(if is_grant { without_tree(Role, "GRANT") } else { without_tree(Ddl, "ALTER TABLE") });
+            // Only FLASHBACK, grants on namespaces and SPLIT have no tree.
+            return Some(match namespace_grant::parse(sql) {
+                Some(_) => without_tree(Role, "GRANT"),
+                None if flashback::is_flashback(sql) => without_tree(Ddl, flashback::TAG),
+                None => without_tree(Ddl, "ALTER TABLE"),
+            });
         };
 
         let is_analyzed = matches!(kind, PlanKind::Explain(explain) if explain.options.analyze);

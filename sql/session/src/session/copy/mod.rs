@@ -32,6 +32,7 @@ use catalog::{
 use copy_format::{CopyMessages, CopyStatement, Input, InputLine, NameParser, RowWriter, columns_of, options::Kind};
 use futures::future::BoxFuture;
 use interchange::FileWriter;
+use proto::wire::{JobKind, JobStatus};
 use scalar::{Env, Scalar};
 use syntax::{Command, check_no_parameters, parse_one};
 use table::{
@@ -528,6 +529,7 @@ impl Session {
             return Ok(());
         };
         let error = self.snapshot().redacted(error);
+        self.list_failed_copy(&copy.target.table, copy.row_count, &error);
 
         // Discard the remaining statements of a Query message, and end its implicit transaction.
         let is_simple = matches!(
@@ -548,6 +550,21 @@ impl Session {
         Err(error.with_place(format!("COPY {}", copy.target.table.name)))
     }
 
+    /// Shows a COPY FROM that has failed after `rows` in `flaredb.jobs`.
+    fn list_failed_copy(&self, table: &Table, rows: u64, error: &SqlError) {
+        let job = self.gateway.client().jobs().register(JobStatus {
+            kind: JobKind::Copy.into(),
+            key: table.rows().start,
+            database_id: self.backend.database.id,
+            role_oid: self.backend.role,
+            done: rows,
+            started_us: self.backend.statement_started_us().min(self.gateway.config().clock.wall_us()),
+            ..JobStatus::default()
+        });
+        self.backend.interrupt_job(job);
+        self.backend.fail_interrupted_jobs(error);
+    }
+
     /// Handles CopyDone from the client. The caller then asks for the next step.
     pub fn copy_done(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
@@ -555,6 +572,7 @@ impl Session {
             let outcome = copy.finish(self).await;
             let count = copy.row_count;
             let single = copy.is_autocommit;
+            let table = Arc::clone(&copy.target.table);
             self.continue_or_abort_copy(copy, outcome)?;
             self.copy_in = None;
 
@@ -562,7 +580,7 @@ impl Session {
                 if self.state.transaction.check_schema_current(&self.catalog).is_err() {
                     self.recheck_schema().await?;
                 }
-                self.commit().await?;
+                self.commit().await.inspect_err(|error| self.list_failed_copy(&table, count, error))?;
             }
             self.complete_copy_in(format!("COPY {count}"));
             Ok(())

@@ -25,6 +25,7 @@ use gateway::{
     Gateway,
     advisory::{AdvisoryRequest, Name, Scope},
     backend::Backend,
+    jobs::JobAction,
 };
 use proto::wire::SignalRequest;
 
@@ -98,9 +99,19 @@ impl Session {
             }
             "pg_extension_config_dump" => Box::pin(self.mark_dumped_relation(arguments)).await.map(|()| void_datum()),
             "resume_jobs" => Box::pin(self.resume_jobs(text_argument(arguments, 0))).await.map(|()| void_datum()),
+            "pause_job" => Box::pin(self.steer_job(&arguments[0], JobAction::Pause)).await,
+            "resume_job" => Box::pin(self.steer_job(&arguments[0], JobAction::Resume)).await,
+            "cancel_job" => Box::pin(self.steer_job(&arguments[0], JobAction::Cancel)).await,
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
             _ => call_strict_function(&mut self.transaction(), name, arguments).await,
         }
+    }
+
+    /// Pauses, resumes or cancels the job `id`. That takes effect at once, whatever becomes of the transaction.
+    async fn steer_job(&mut self, id: &Datum, action: JobAction) -> SqlResult<Datum> {
+        let Datum::Int8(id) = id else { return Err(SqlError::internal("a job's id is no bigint")) };
+        let user = self.snapshot();
+        self.gateway.steer_job(u64::try_from(*id).unwrap_or(0), action, Some(&user)).await.map(|()| void_datum())
     }
 }
 

@@ -33,6 +33,16 @@ impl SqlNode {
 
     /// Creates an internal session in `database` for the superuser `postgres`, without authentication.
     pub fn superuser_session(self: &Arc<Self>, database: &str) -> SqlResult<Session> {
+        self.internal_session(catalog::role::POSTGRES_OID, database, &[])
+    }
+
+    /// Creates an internal session in `database` for `role`, with further `settings`.
+    pub(crate) fn internal_session(
+        self: &Arc<Self>,
+        role: u32,
+        database: &str,
+        settings: &[(&str, &str)],
+    ) -> SqlResult<Session> {
         let catalog = self.gateway.leased_catalog()?;
         let parameters = [
             ("default_transaction_read_only", "off"),
@@ -41,9 +51,10 @@ impl SqlNode {
             ("role", "none"),
             (pg::backslashes::SETTING, "on"),
         ];
-        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+        let parameters =
+            parameters.iter().chain(settings).map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
         let startup = Startup {
-            user: POSTGRES.into(),
+            user: catalog.current().roles().name_of(role),
             database: database.into(),
             parameters,
             is_internal: true,
@@ -51,7 +62,7 @@ impl SqlNode {
         };
 
         let database = catalog.current().database(database)?;
-        Session::new(Arc::clone(self), Arc::clone(catalog), &startup, catalog::role::POSTGRES_OID, database)
+        Session::new(Arc::clone(self), Arc::clone(catalog), &startup, role, database)
     }
 
     /// Loads the catalog of the database with this name, if there is one. Without it, a new session cannot check those

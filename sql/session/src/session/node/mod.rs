@@ -64,7 +64,7 @@ impl SqlNode {
     }
 }
 
-/// The node's periodic maintenance loop. It deletes the temporary tables and garbage that dead gateways have
+/// The node's periodic maintenance loop. It drops the temporary tables that dead gateways have
 /// left behind, and resends the replica placement rules to PD. It ends when the node is dropped.
 async fn maintenance_loop(node: Weak<SqlNode>) {
     while let Some(live_node) = node.upgrade() {
@@ -92,9 +92,6 @@ async fn maintenance_loop(node: Weak<SqlNode>) {
         }
         if let Err(error) = live_node.gateway.sweep_reserved_pids().await {
             tracing::warn!(%error, "the process ids of sessions that have moved and ended were not freed yet");
-        }
-        if let Err(error) = live_node.gateway.sweep_garbage().await {
-            tracing::warn!(%error, "garbage of gateways that are gone was not deleted yet");
         }
     }
 }

@@ -129,7 +129,8 @@ impl StatementPreparer<'_> {
         };
 
         self.access.transaction.check_not_failed()?;
-        let plan = Arc::new(StatementPlan::from_kind(PlanKind::Utility));
+        let plan =
+            Arc::new(StatementPlan { fields: utility.result_fields(), ..StatementPlan::from_kind(PlanKind::Utility) });
         Ok(PreparedStatement { declared, utility: Some(utility), ..PreparedStatement::new(sql, plan) })
     }
 

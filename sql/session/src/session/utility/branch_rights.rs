@@ -59,7 +59,7 @@ impl Template {
 
     /// Reads what has become of all that today's catalog lacks since `ts`, the branch's time. Of several databases in a
     /// row that have had an object, the newest one counts.
-    async fn read_original(
+    pub async fn read_original(
         &self,
         client: &kv::Client,
         ts: Timestamp,

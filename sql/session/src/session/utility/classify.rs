@@ -13,7 +13,7 @@ use pg::{
     maintenance::{Maintenance, Reindex},
     settings::{SetStatement, loaded_file},
 };
-use syntax::{AsOfTime, Command, namespace_grant, parse_one, split_points};
+use syntax::{AsOfTime, Command, flashback, namespace_grant, parse_one, split_points};
 
 use super::statement::{ClassifiedStatement, UtilityStatement};
 
@@ -50,8 +50,11 @@ fn classify_as_of(
     }
 }
 
-/// Parses the statements that PostgreSQL's grammar lacks: SPLIT, and grants on namespaces. `None` for any other text.
+/// Parses the statements that PostgreSQL's grammar lacks: FLASHBACK, SPLIT, and grants on namespaces. `None` for any other text.
 fn classify_flaredb_statement(sql: &str, database: &str) -> SqlResult<Option<ClassifiedStatement>> {
+    if let Some(statement) = flashback::parse(sql)? {
+        return Ok(Some(UtilityStatement::Flashback(statement.into()).into()));
+    }
     if let Some(split) = split_points::parse(sql, database)? {
         return Ok(Some(UtilityStatement::Split(split.into()).into()));
     }

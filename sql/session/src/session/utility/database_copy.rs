@@ -23,7 +23,7 @@ use super::command::SchemaStatement;
 use crate::session::{LocalSession, Session, node::SqlNode};
 
 /// Reads the catalog of the database `name` from a backup. Fails with 3D000 if there is none.
-async fn read_backup_catalog(backup: &mut dyn RecordSource, name: &str) -> SqlResult<CatalogSnapshot> {
+pub(super) async fn read_backup_catalog(backup: &mut dyn RecordSource, name: &str) -> SqlResult<CatalogSnapshot> {
     let mut tables = store::BACKED_UP;
     tables.sort_unstable();
     let records: Records = backup.read(tables.map(store::rows_of).to_vec()).try_concat().await?;

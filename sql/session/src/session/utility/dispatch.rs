@@ -11,7 +11,7 @@ use super::{
     access, branch,
     classify::classify_utility,
     command::SchemaStatement,
-    cron, database, ddl, extension_script, load, maintenance, materialized, postgis, reindex, role,
+    cron, database, ddl, extension_script, flashback, load, maintenance, materialized, postgis, reindex, role,
     statement::{ClassifiedStatement, UtilityStatement},
     subscription,
 };
@@ -37,6 +37,7 @@ pub(super) fn run<'a>(
             session.run_schema_change(SchemaStatement::EventTrigger(statement), single).boxed()
         }
         UtilityStatement::ExtensionScripts(change, sql) => extension_script::run(session, change, sql, single).boxed(),
+        UtilityStatement::Flashback(statement) => flashback::run(session, statement, single).boxed(),
         UtilityStatement::Load { file } => ready(load::run(session.settings_editor(), file)).boxed(),
         UtilityStatement::Lock(lock, sql) => {
             async move { session.transaction().run_lock_table(lock, sql, single).await }.boxed()

@@ -18,6 +18,7 @@ mod dispatch;
 mod dry_run;
 pub(super) mod event_triggers;
 mod extension_script;
+pub(crate) mod flashback;
 mod job_pause;
 mod load;
 mod maintenance;

@@ -44,6 +44,7 @@ impl Session {
                 (Err(error), _) => {
                     // Hide the row values in the error that the user may not read.
                     let error = self.snapshot().redacted(error);
+                    self.backend.fail_interrupted_jobs(&error);
                     self.abort_after_error(single);
                     return Err(error);
                 }

@@ -13,9 +13,13 @@ use pg::{
     maintenance::{Maintenance, Reindex},
     settings::SetStatement,
 };
-use syntax::{AsOfTime, Command, SplitStatement};
+use syntax::{AsOfTime, Command, SplitStatement, flashback::Flashback};
 
-use crate::session::settings::{definitions::SEED_SETTING, log_settings::LogClass};
+use super::flashback;
+use crate::{
+    field::Field,
+    session::settings::{definitions::SEED_SETTING, log_settings::LogClass},
+};
 
 pub(super) const CLUSTER_TAG: &str = "CLUSTER";
 
@@ -36,6 +40,7 @@ pub enum UtilityStatement {
     EventTrigger(Box<EventTriggerStatement>),
     /// Creates, updates or moves an extension that is not built in.
     ExtensionScripts(Box<ExtensionStatement>, String),
+    Flashback(Box<Flashback>),
     Load {
         file: String,
     },
@@ -81,7 +86,16 @@ impl UtilityStatement {
 
     /// Returns false if the statement is sure to fire no event trigger.
     pub fn may_fire_event_triggers(&self) -> bool {
-        matches!(self, Self::Reindex(_)) || self.log_class() == LogClass::Ddl
+        match self {
+            Self::Flashback(_) => false,
+            Self::Reindex(_) => true,
+            _ => self.log_class() == LogClass::Ddl,
+        }
+    }
+
+    /// Returns the columns of the statement's result, if it has one.
+    pub fn result_fields(&self) -> Option<Arc<[Field]>> {
+        matches!(self, Self::Flashback(_)).then(flashback::result_fields)
     }
 
     /// Returns the lowest value of `log_statement` that logs the statement.

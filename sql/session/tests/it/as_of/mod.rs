@@ -2,6 +2,7 @@
 
 mod beside;
 mod branches;
+mod flashback;
 mod privileges;
 mod undo;
 
@@ -44,17 +45,21 @@ async fn state(session: &mut LocalSession, sql: &str) -> SqlState {
 }
 
 /// Plays a script. A line is a Query message, optionally with ` => ` and its rows, joined by `,`, or its SQLSTATE after
-/// `!`. `()` is no row. The line `mark` notes the time for `AS OF THEN`.
+/// `!`. `()` is no row. The line `mark` notes the time for `AS OF THEN` and `TO THEN`.
 async fn play(local: &kv::local::LocalKv, session: &mut LocalSession, script: &str) {
     let mut clause = String::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if line == "mark" {
-            clause = format!("AS OF SYSTEM TIME {}", local.client.timestamp().await.unwrap());
+            clause = format!("SYSTEM TIME {}", local.client.timestamp().await.unwrap());
             continue;
         }
 
         let (sql, expected) = line.split_once(" => ").map_or((line, None), |(sql, rows)| (sql, Some(rows)));
-        match (rows(session, &sql.replace("AS OF THEN", &clause)).await, expected) {
+        match (
+            rows(session, &sql.replace("OF THEN", &format!("OF {clause}")).replace("TO THEN", &format!("TO {clause}")))
+                .await,
+            expected,
+        ) {
             (Ok(_), None) => {}
             (Ok(rows), Some("()")) => assert!(rows.is_empty(), "{sql}: {rows:?}"),
             (Ok(rows), Some(expected)) => assert_eq!(rows.join(","), expected, "{sql}"),

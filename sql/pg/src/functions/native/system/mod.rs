@@ -177,6 +177,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     ),
     // The functions that only FlareDB has
     Entry::cost(Cost::Constant, "_pg_truetypid _pg_truetypmod _pg_interval_type check_table may_stop"),
+    Entry::cost(Cost::Constant, "pause_job resume_job cancel_job"),
     Entry::cost(
         Cost::Linear(8),
         "_pg_expandarray current_of install_extension_file resume_jobs row_locator row_locators tid_on_first_page",

@@ -251,7 +251,7 @@ async fn a_claim_on_the_whole_cluster_is_narrowed() {
     local.client.set_service_safe_point(&point.service, Timestamp(point.ts), day).await.unwrap();
     let successor = super::node(&local).await;
     let txn = local.client.begin().await.unwrap();
-    let fill = catalog::store::branch_fills::BranchFill { gateway: successor.gateway().id(), ..Default::default() };
+    let fill = catalog::store::branch_fills::BranchFill { gateway: successor.gateway().id() };
     let branch = node.gateway().known_catalog().database("b").unwrap().unique_id();
     catalog::store::branch_fills::put(&txn, branch, &fill).unwrap();
     txn.commit(kv::CommitOptions::default()).await.unwrap();
