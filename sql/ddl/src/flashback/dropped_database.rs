@@ -104,8 +104,8 @@ impl DroppedDatabase {
         }
 
         let has_jobs = self.last.tables_with_ttl().next().is_some() || self.last.extension(pg_cron::NAME).is_some();
-        let must_pause =
-            (has_jobs || today.databases_with(Feature::Cron).next().is_some()) && !self.record.are_jobs_paused();
+        let must_pause = (has_jobs || gateway.known_catalog().databases_with(Feature::Cron).next().is_some())
+            && !self.record.are_jobs_paused();
         let record = if must_pause { self.record.with_pause(PauseCause::Flashback) } else { self.record.clone() };
         let notices =
             rights::closing_warning(&closed).into_iter().chain(record.pause_notice(Severity::Notice)).collect();

@@ -25,7 +25,7 @@
 //! | `staging` | the difference as catalog changes; pure |
 //! | `search`, `difference`, `large_objects` | the keys that differ |
 //! | `validation` | the constraints between the scope and outsiders |
-//! | `writing` | writes the keys, and tells logical decoding |
+//! | `writing`, `reloading` | writes the keys, and tells logical decoding |
 //! | `report` | the statement's result |
 //! | `dropped_database` | the return of a database |
 //! | `restoration` | a backup as the past |
@@ -36,6 +36,7 @@ mod large_objects;
 mod links;
 mod plan;
 mod rebinding;
+mod reloading;
 mod remains;
 mod renaming;
 mod report;

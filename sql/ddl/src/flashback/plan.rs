@@ -22,7 +22,7 @@ use proto::Timestamp;
 
 use super::{
     links::Linker,
-    rebinding::rebind,
+    rebinding::{check_index_functions, rebind},
     remains::Remains,
     renaming,
     restoration::LoadedTables,
@@ -139,9 +139,11 @@ impl Plan {
         rights::authorize(&target, &today, &scope)?;
         touched.retain(|id| !is_same(&target, &today, *id));
         touched.extend(&scope);
+        rights::check_outsiders(&target, (&past, &today), &scope)?;
+        check_index_functions(&target, &past, &scope)?;
         rights::authorize_links(&target, &today, &scope, &touched)?;
 
-        let pauses_database = Self::pause_jobs(request, &mut target, &scope, &mut notices);
+        let pauses_database = Self::pause_jobs(gateway, request, &mut target, &scope, &mut notices);
         let mut pending = Staging::stage((&today, &target), &remains, &touched, present.start_ts());
         if let Some(database) = today.database_by_id(today.database_id()).filter(|_| pauses_database) {
             let paused =
@@ -297,6 +299,7 @@ impl Plan {
 
     /// Returns whether the database's jobs are to be paused. The owner of a table alone pauses only its TTL.
     fn pause_jobs(
+        gateway: &Gateway,
         request: &Request,
         target: &mut CatalogSnapshot,
         scope: &BTreeSet<u32>,
@@ -305,7 +308,8 @@ impl Plan {
         let has_ttl = |table: &&Table| target.upwards(table.id).any(|above| above.ttl_expression().is_some());
         let expiring = Vec::from_iter(scope.iter().filter_map(|id| target.by_id(*id)).filter(has_ttl).cloned());
         if target.check_owner(&target.own_database()).is_ok() {
-            let may_be_named = request.relations.is_none() && target.databases_with(Feature::Cron).next().is_some();
+            let may_be_named =
+                request.relations.is_none() && gateway.known_catalog().databases_with(Feature::Cron).next().is_some();
             return !expiring.is_empty() || target.extension(pg_cron::NAME).is_some() || may_be_named;
         }
 
@@ -358,6 +362,9 @@ impl Plan {
                 modes.insert(partner, Mode::ShareRowExclusive);
             }
         }
+
+        let reloadable = self.tables().filter(|table| !self.keeps_row_identity(table)).map(|table| table.id);
+        modes.extend(self.truncated_together(reloadable).into_iter().map(|id| (id, Mode::ShareRowExclusive)));
 
         let is_view = |id: u32| self.today.object(id).is_some_and(|object| object.kind == ObjectKind::View);
         for &id in &self.touched {

@@ -78,8 +78,45 @@ fn check_needs(source: &CatalogSnapshot, catalog: &CatalogSnapshot, id: u32) -> 
     Ok(())
 }
 
+/// Fails with 2BP01 if the index entries of the scope were computed by a function that has another definition now.
+pub(super) fn check_index_functions(
+    target: &CatalogSnapshot,
+    past: &CatalogSnapshot,
+    scope: &BTreeSet<u32>,
+) -> SqlResult<()> {
+    let body =
+        |it: &pg::catalog::Function| (it.source.clone(), it.sql_body.as_ref().map(|body| body.text().to_owned()));
+    let indexed = scope.iter().filter_map(|id| past.by_id(*id)).filter(|table| !table.expression_indexes.is_empty());
+    for row in dependency::of(past, indexed.map(|table| table.id)) {
+        let (Some(Entity::Index(..)), Some(Entity::Object(used))) =
+            (past.entity(row.dependent), past.entity(row.referenced))
+        else {
+            continue;
+        };
+
+        let mut next = vec![used.id];
+        let mut seen = BTreeSet::new();
+        while let Some(id) = next.pop() {
+            let Some(then) = pg::Catalog::function(past, id).filter(|_| past.has(id) && seen.insert(id)) else {
+                continue;
+            };
+            if pg::Catalog::function(target, id).is_some_and(|now| body(&now) != body(&then)) {
+                let message = format!(
+                    "{} was built with another definition of {}",
+                    past.described(row.dependent),
+                    name_of(past, id)
+                );
+                return Err(sql_error!(DEPENDENT_OBJECTS_STILL_EXIST, "{message}")
+                    .with_hint("Give the function its old definition first, or use FLASHBACK DATABASE."));
+            }
+            next.extend(needed_by(past, id));
+        }
+    }
+    Ok(())
+}
+
 fn misfit(source: &CatalogSnapshot, id: u32, needed: &str) -> SqlError {
     let name = name_of(source, id);
     sql_error!(DEPENDENT_OBJECTS_STILL_EXIST, "{name} depends on {needed}, and only one of them would go back")
-        .with_hint("Drop what is new, or take both back with FLASHBACK DATABASE.")
+        .with_hint("Drop what is new. FLASHBACK DATABASE takes both back, unless one is temporary.")
 }

@@ -189,6 +189,10 @@ impl Restoration {
 /// Returns the two times of a restore. What `today` lacks counts as dropped right after the backup.
 pub fn original(past: &CatalogSnapshot, today: CatalogSnapshot, plant: PlantedSlot) -> Original {
     let mut drops = Drops::default();
-    drops.add_objects(past, &permanent_ids(past).filter(|id| !today.has(*id)).collect());
-    Original { then: past.clone(), today, last_owners: Default::default(), drops, purpose: Purpose::Rewind, plant }
+    let lacking = permanent_ids(past).filter(|id| !today.has(*id)).collect();
+    drops.add_objects(past, &lacking);
+
+    let objects = lacking.iter().filter_map(|id| past.securable(*id));
+    let last_owners = objects.map(|object| (object.oid, past.protection(&object).owner)).collect();
+    Original { then: past.clone(), today, last_owners, drops, purpose: Purpose::Rewind, plant }
 }

@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, ForeignKeyDescriptor, Roles, TableDescriptor,
+    CatalogSnapshot, ForeignKeyDescriptor, Roles, Table, TableDescriptor,
     access::{Class, Securable, all_privileges, denied, past::branch::Original},
     dependency,
     error::{SqlError, SqlResult},
@@ -224,6 +224,62 @@ pub(super) fn authorize_links(
             today
                 .by_id(key.parent)
                 .map_or(Ok(()), |parent| today.check_columns(parent, &key.referenced, acl::REFERENCES))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the outsiders that show more in `target`: the ancestors that a table returns to, the views of a table
+/// that gets a column back, which may read its whole row, and all that is built on those.
+fn revealing_outsiders(target: &CatalogSnapshot, today: &CatalogSnapshot, scope: &BTreeSet<u32>) -> BTreeSet<u32> {
+    let mut revealing = BTreeSet::new();
+    for table in scope.iter().filter_map(|id| target.by_id(*id)) {
+        let now = today.by_id(table.id);
+        let mut next = table.family.parents.clone();
+        next.retain(|parent| now.is_none_or(|now| !now.family.parents.contains(parent)));
+        while let Some(parent) = next.pop() {
+            revealing.insert(parent);
+            next.extend(target.by_id(parent).into_iter().flat_map(|parent| &parent.family.parents));
+        }
+
+        let lacks = |now: &Table, id: u32| now.columns.iter().all(|column| column.id != id);
+        if now.is_some_and(|now| table.visible().any(|(_, column)| lacks(now, column.id))) {
+            revealing.extend(today.users_of(table.id).map(|user| user.id));
+        }
+    }
+    &dependency::with_users(revealing, target) - scope
+}
+
+/// Fails with 2BP01 if a role would see more through an outsider, by a privilege that it has got since the `past`.
+pub(super) fn check_outsiders(
+    target: &CatalogSnapshot,
+    (past, today): (&CatalogSnapshot, &CatalogSnapshot),
+    scope: &BTreeSet<u32>,
+) -> SqlResult<()> {
+    let grants = |protection: &Protection| {
+        let acls = protection
+            .acl
+            .iter()
+            .map(|acl| (0, acl))
+            .chain(protection.columns.iter().map(|(column, acl)| (*column, acl)));
+        let items =
+            acls.flat_map(|(column, acl)| acl.items.iter().map(move |item| (column, item.grantee, item.privileges)));
+        Vec::from_iter(items.filter(|(_, grantee, _)| *grantee != protection.owner))
+    };
+
+    let relations = revealing_outsiders(target, today, scope).into_iter().filter_map(|id| today.securable(id));
+    for relation in relations.filter(|object| object.class != Class::Function) {
+        let old = past.securable(relation.oid).map(|then| grants(&past.protection(&then))).unwrap_or_default();
+        let is_new = |(column, grantee, privileges): &(u32, u32, u32)| {
+            let held = old.iter().filter(|it| [0, *column].contains(&it.0) && [PUBLIC, *grantee].contains(&it.1));
+            privileges & !held.fold(0, |all, it| all | it.2) & (acl::SELECT | acl::UPDATE | acl::DELETE) != 0
+        };
+        if let Some((_, grantee, _)) = grants(&today.protection(&relation)).into_iter().find(is_new) {
+            let role = if grantee == PUBLIC { "PUBLIC".to_owned() } else { today.roles().name_of(grantee) };
+            let message =
+                format!("{role} would see what returns through {}, by a later grant", name_of(today, relation.oid));
+            return Err(catalog::error::sql_error!(DEPENDENT_OBJECTS_STILL_EXIST, "{message}")
+                .with_hint("Revoke it first. Grant it again afterwards if that is meant."));
         }
     }
     Ok(())

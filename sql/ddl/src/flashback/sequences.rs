@@ -53,6 +53,10 @@ pub(super) async fn keep(
         if !then.options.cycle && progress(then, old_value) > progress(then, value) {
             return with_value(gateway, then, old_value).await;
         }
+        // Sessions may have cached numbers that the old rows use. A new value id ends their caches.
+        if now.options.cache > 1 {
+            return with_value(gateway, then, value).await;
+        }
         if now.options != then.options {
             sequence::flush(gateway.client(), now).await?;
         }

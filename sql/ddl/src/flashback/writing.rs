@@ -2,7 +2,7 @@
 //!
 //! A published table that keeps its storage and its columns is decoded as deletes, then updates, then inserts. If the
 //! updates change a unique key, they become deletes and inserts too, so that a subscriber can apply them in any order.
-//! Any other published table is decoded as a TRUNCATE, and an insert of each row.
+//! Any other published table is reloaded (`reloading`).
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,12 @@ use catalog::{
     error::{SqlError, SqlResult},
     garbage::Garbage,
     large_object,
-    store::{
-        self,
-        decoding_notes::{Note, Truncation},
-        dropped, sequence,
-    },
+    store::{self, dropped, sequence},
 };
 use gateway::thread::yield_now;
-use kv::{Job, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
+use kv::{Job, OnLocked, RowLock, RowLockMode, Txn};
 use pg::Operation;
-use table::write::recorder::{self, ChangeRecorder, LoadRecorder};
+use table::write::recorder;
 
 use super::{
     Difference, Plan,
@@ -30,8 +26,6 @@ use super::{
     search::index_of,
     staging::index_ids,
 };
-
-use crate::report::wrong_state_error;
 
 /// The most keys, and about the most bytes, between two chances to spill.
 const BATCH_KEYS: u64 = 256;
@@ -54,7 +48,7 @@ struct DecodedTable {
 
 impl Plan {
     /// Returns whether a subscriber can follow the changes of single rows of `table`.
-    fn keeps_row_identity(&self, table: &Table) -> bool {
+    pub(super) fn keeps_row_identity(&self, table: &Table) -> bool {
         let has_identity = [Operation::Update, Operation::Delete]
             .into_iter()
             .all(|operation| self.target().check_replica_identity(table, operation).is_ok());
@@ -79,21 +73,6 @@ impl Plan {
             RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Wait, absent: true, label: "FLASHBACK".into() };
         if txn.lock_rows(&keys, &lock).await?.iter().any(|row| row.value.is_some()) {
             return Err(SqlError::serialization("Another session has brought the table back."));
-        }
-        Ok(())
-    }
-
-    /// Fails with 55000 if a subscriber would get the rows of `table` again, without the truncation before them.
-    pub(super) fn check_reload_is_sent(&self, table: &Table) -> SqlResult<()> {
-        for (object, publication) in self.target().publications().filter(|(_, publication)| publication.insert) {
-            let Some(membership) = self.target().inclusion(object, table.id) else { continue };
-            if !publication.truncate || membership.published_as.id != table.id {
-                let message =
-                    format!("publication \"{}\" cannot express the flashback of table \"{}\"", object.name, table.name);
-                return Err(wrong_state_error(message)
-                    .with_detail("It would send all rows again, but no TRUNCATE before them.")
-                    .with_hint("Take the table out of the publication first, and let its subscribers copy it anew."));
-            }
         }
         Ok(())
     }
@@ -127,23 +106,15 @@ impl Plan {
 }
 
 impl Difference {
-    /// Returns the published tables that are decoded as a TRUNCATE, and an insert of each row.
-    pub(super) fn reloaded_tables<'a>(&self, plan: &'a Plan) -> Vec<&'a Table> {
-        let has_changes = |table: &&Table| {
-            self.counts((table.storage_id, 0)) != Counts::default() || plan.has_returning_storage(table)
-        };
-        let published = plan.tables().filter(|table| plan.target().publishes(table.id));
-        published.filter(|table| !plan.keeps_row_identity(table)).filter(has_changes).collect()
-    }
-
     /// Writes all keys in `txn`, which holds the locks of `plan` and will commit its catalog changes.
     pub async fn write(&mut self, txn: &Txn, plan: &Plan, job: &Job) -> SqlResult<()> {
         plan.write_records(txn).await?;
 
+        let reloaded = self.reloaded_tables(plan);
         let mut decoded = BTreeMap::new();
         for table in plan.tables().filter(|table| plan.target().publishes(table.id)) {
             let has_changes = |index: u32| self.counts((table.storage_id, index)) != Counts::default();
-            if plan.keeps_row_identity(table) {
+            if plan.keeps_row_identity(table) && reloaded.iter().all(|other| other.id != table.id) {
                 let unique = table.indexes.iter().filter(|index| index.unique).map(|index| index.id);
                 let exclusive = table.expression_indexes.iter().filter(|it| it.unique || it.exclusion.is_some());
                 let splits_updates = unique.chain(exclusive.map(|index| index.id)).any(has_changes);
@@ -185,7 +156,7 @@ impl Difference {
                 }
             }
         }
-        record_reload(txn, plan, &self.reloaded_tables(plan)).await
+        self.record_reload(txn, plan, &reloaded).await
     }
 }
 
@@ -209,26 +180,4 @@ fn write_decoded(txn: &Txn, table: DecodedTable, difference: KeyDifference, pass
     };
     write_covered(txn, key.clone(), new.clone())?;
     recorder::record_row(txn, table.id, key, old, new)
-}
-
-/// Records that `tables` are emptied, and get the rows of the flashback's time.
-async fn record_reload(txn: &Txn, plan: &Plan, tables: &[&Table]) -> SqlResult<()> {
-    let Some(recorder) = ChangeRecorder::of(txn).filter(|_| !tables.is_empty()) else { return Ok(()) };
-    let ids = tables.iter().map(|table| table.id).collect();
-    recorder.note(txn, Note::Truncate(Truncation { tables: ids, cascade: false, restart_identity: false }))?;
-
-    let past = txn.client().begin_at(plan.ts);
-    for table in tables {
-        let Some(mut inserts) = LoadRecorder::new(txn, table) else { continue };
-        let mut scan = past.scan(ScanOptions { range: table.rows(), ..ScanOptions::default() });
-        while let Some(page) = scan.next_page().await? {
-            for (key, value) in page.rows {
-                if inserts.push(key, value)? {
-                    inserts.flush().await?;
-                }
-            }
-        }
-        inserts.flush().await?;
-    }
-    Ok(())
 }

@@ -12,7 +12,11 @@ const SHOP: &str = "
     CREATE INDEX ON sale (total);
     INSERT INTO customer (name) VALUES ('ann'), ('bob');
     INSERT INTO sale VALUES (1, 10), (2, 20);
-    GRANT SELECT ON sale TO clerk";
+    CREATE ROLE boss;
+    CREATE VIEW totals AS SELECT sum(total) FROM sale;
+    ALTER TABLE sale OWNER TO boss;
+    ALTER VIEW totals OWNER TO boss;
+    GRANT SELECT ON sale, totals TO clerk";
 const CHECKED_SUM: &str = "SELECT concat(sum(total), (SELECT count(*) FROM flaredb.check_table('sale'))) FROM sale";
 
 fn restore(node: &Node, place: &Path, flags: &str) -> Result<String, String> {
@@ -41,18 +45,21 @@ async fn tables_return_with_their_definitions_and_replace_nothing_unasked() {
     assert_eq!(rows(&client, "INSERT INTO customer DEFAULT VALUES RETURNING (id > 3)::text").await, "true");
     assert_eq!(rows(&client, "SELECT has_table_privilege('clerk', 'sale', 'SELECT')::text").await, "false");
 
-    rows(&client, "DROP TABLE sale; CREATE TABLE sale (other int)").await;
+    rows(&client, "DROP TABLE sale CASCADE; CREATE TABLE sale (other int)").await;
     assert!(restore(node, &place, "--table sale").unwrap_err().contains("is taken"));
     restore(node, &place, "--table sale --as old_sale").unwrap();
     assert_eq!(refusal(&client, "INSERT INTO old_sale VALUES (9, 1)").await, "23503");
     assert_eq!(refusal(&client, "INSERT INTO old_sale VALUES (1, 0)").await, "23514");
 
-    // Another database gets the type too, and no foreign key to what it lacks.
+    // Another database gets the view and the type too, and the foreign key once it has both tables.
     rows(&client, "CREATE DATABASE scratch").await;
-    restore(node, &place, "--table sale --into scratch").unwrap();
-    restore(node, &place, "--table customer --into scratch").unwrap();
     let scratch = connect(&format!("{} dbname=scratch", node.connection())).await.unwrap();
-    rows(&scratch, "INSERT INTO sale VALUES (9, 1)").await;
-    assert_eq!(rows(&scratch, CHECKED_SUM).await, "310");
+    restore(node, &place, "--table sale --into scratch").unwrap();
+    rows(&scratch, "BEGIN; INSERT INTO sale VALUES (9, 1); ROLLBACK").await;
+    restore(node, &place, "--table customer --into scratch").unwrap();
+    assert_eq!(refusal(&scratch, "INSERT INTO sale VALUES (9, 1)").await, "23503");
+    assert_eq!(rows(&scratch, CHECKED_SUM).await, "300");
     assert_eq!(rows(&scratch, "INSERT INTO customer DEFAULT VALUES RETURNING concat(id > 2, m)").await, "tsad");
+    assert_eq!(rows(&scratch, "SELECT tableowner::text FROM pg_tables WHERE tablename = 'sale'").await, "boss");
+    assert_eq!(rows(&scratch, "SET ROLE clerk; SELECT sum::text FROM totals").await, "30");
 }

@@ -199,12 +199,12 @@ async fn the_privilege_for_the_past_waits_for_its_cluster_version() {
 /// A node of the previous release knows neither the records of jobs, nor that a dropped table can return.
 #[tokio::test]
 async fn flashback_and_durable_jobs_wait_for_their_cluster_version() {
-    const FLASHBACK: &str = "FLASHBACK TABLE t TO BEFORE DROP";
+    const FLASHBACK: &str = "FLASHBACK TABLE gone TO BEFORE DROP";
     let mut cluster = Cluster::launch_with(1, &[&build_flag(OLDEST, OLDEST)], false);
     cluster.wait_ready().await;
     let client = cluster.nodes()[0].connect().await.unwrap();
-    rows(&client, "CREATE TABLE t AS SELECT 'kept' AS v").await;
-    rows(&client, "DROP TABLE t").await;
+    rows(&client, "CREATE TABLE t (v int); CREATE TABLE gone AS SELECT 'kept' AS v").await;
+    rows(&client, "DROP TABLE gone").await;
 
     restart_as(&mut cluster, 0, &build_flag(OLDEST, LATEST)).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
@@ -219,5 +219,5 @@ async fn flashback_and_durable_jobs_wait_for_their_cluster_version() {
     })
     .await;
     client.batch_execute(FLASHBACK).await.unwrap();
-    assert_eq!(rows(&client, "TABLE t").await, "kept");
+    assert_eq!(rows(&client, "TABLE gone").await, "kept");
 }

@@ -15,7 +15,7 @@ use pg::{
 };
 use syntax::{AsOfTime, Command, SplitStatement, flashback::Flashback};
 
-use super::flashback;
+use super::flashback::result;
 use crate::{
     field::Field,
     session::settings::{definitions::SEED_SETTING, log_settings::LogClass},
@@ -95,7 +95,7 @@ impl UtilityStatement {
 
     /// Returns the columns of the statement's result, if it has one.
     pub fn result_fields(&self) -> Option<Arc<[Field]>> {
-        matches!(self, Self::Flashback(_)).then(flashback::result_fields)
+        matches!(self, Self::Flashback(_)).then(result::fields)
     }
 
     /// Returns the lowest value of `log_statement` that logs the statement.

@@ -176,6 +176,69 @@ async fn a_repeated_return_does_not_go_on_to_an_older_truncation() {
 }
 
 #[tokio::test]
+async fn what_a_cascade_has_emptied_too_is_named() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    play(&local, &mut session, &format!("{SHOP}truncate customer cascade\nflashback table customer to before drop"))
+        .await;
+
+    let messages = Vec::from_iter(session.take_notices().iter().map(|notice| notice.message.clone()));
+    assert!(messages.iter().any(|message| message.contains("truncated sale, which")), "{messages:?}");
+}
+
+#[tokio::test]
+async fn replaced_index_functions_and_cached_numbers_are_noticed() {
+    play_alone(
+        "create function f(int) returns int immutable language sql as 'select $1 + 1'
+        create table t (id int generated always as identity (cache 10) primary key)
+        create index on t (f(id))
+        insert into t select from generate_series(1, 5)
+        mark
+        truncate t restart identity
+        insert into t default values
+        create or replace function f(int) returns int immutable language sql as 'select $1 + 100'
+        flashback table t TO THEN => !2BP01
+        create or replace function f(int) returns int immutable language sql as 'select $1 + 1'
+        flashback table t TO THEN
+        insert into t default values returning id > 5 => t",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_later_grant_on_another_relation_shows_nothing_that_returns() {
+    play_alone(
+        "create role reader
+        create table r (k int, secret text)
+        create table parent (k int) partition by list (k)
+        create table part partition of parent default
+        mark
+        alter table r drop secret
+        create view whole as select to_jsonb(r) from r
+        alter table parent detach partition part
+        grant select on whole, parent to reader
+        flashback table r TO THEN => !2BP01
+        flashback table part TO THEN => !2BP01
+        revoke all on whole, parent from reader
+        flashback table r, part TO THEN",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_reload_truncates_the_referencing_tables_too() {
+    play_in_shop(
+        "create publication p for all tables
+        mark
+        alter table customer alter note type varchar using 'y'
+        select count(*) from pg_create_logical_replication_slot('s', 'pgoutput') => 1
+        flashback table customer TO THEN
+        select string_agg(chr(kind), '') from pg_logical_slot_peek_binary_changes('s', null, null, 'proto_version', '1', 'publication_names', 'p'), get_byte(data, 0) kind where chr(kind) <> 'R' => BTIIIIIC",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn links_to_the_tables_of_others_need_their_rights() {
     play_alone(
         "create role bob
@@ -263,13 +326,13 @@ async fn a_database_goes_back_from_inside_and_returns_after_its_drop() {
 async fn what_commits_while_it_waits_for_its_lock_goes_back_too() {
     let local = local();
     let node = node(&local).await;
-    let (mut session, mut writer) = (connect(&node), connect(&node));
+    let (mut session, mut writer, mut observer) = (connect(&node), connect(&node), connect(&node));
     play(&local, &mut session, SHOP).await;
     let flashback = format!("flashback table sale to system time {}", local.client.timestamp().await.unwrap());
 
     run(&mut writer, &["update sale set total = 1", "begin", "lock sale in row exclusive mode"]).await;
     let late_write = async {
-        while rows(&mut writer, "select 1 from pg_locks where not granted").await.unwrap().is_empty() {
+        while rows(&mut observer, "select 1 from pg_locks where not granted").await.unwrap().is_empty() {
             tokio::task::yield_now().await;
         }
         run(&mut writer, &["update sale set total = 2", "insert into sale (total) values (9)", "commit"]).await;

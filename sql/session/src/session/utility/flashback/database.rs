@@ -8,7 +8,7 @@ use std::{future::pending, sync::Arc};
 use catalog::{
     Database,
     access::Securable,
-    error::{SqlError, SqlResult, sql_error},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_error},
     garbage::Garbage,
     store::{self, dropped},
 };
@@ -74,7 +74,13 @@ impl Session {
     }
 
     async fn last_dropped_database(&mut self, name: &str) -> SqlResult<Target> {
-        let last = self.endings_in(0).await?.into_iter().find(|(_, object)| object.name == name);
+        let mut namesakes = self.endings_in(0).await?.into_iter().filter(|(_, object)| object.name == name);
+        let last = namesakes.next();
+        if let Some((earlier_ts, _)) = namesakes.next() {
+            let message = format!("several databases \"{name}\" were dropped, and this is the last one");
+            let hint = format!("For the one before, say TO SYSTEM TIME '{earlier_ts}'.");
+            self.outbox.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message).with_hint(hint));
+        }
         last.map(|(ts, object)| Target::Dropped(object.oid, ts)).ok_or_else(|| {
             sql_error!(INVALID_CATALOG_NAME, "no database \"{name}\" was dropped lately")
                 .with_hint("flaredb.dropped lists what can return. For a living database, say TO SYSTEM TIME.")
@@ -183,7 +189,7 @@ impl Session {
         other.close().await;
 
         let (lines, notices) = outcome.map_err(|error| match interruption {
-            Some(cause) if error.sqlstate == catalog::error::SqlState::QUERY_CANCELED => cause,
+            Some(cause) if error.sqlstate == SqlState::QUERY_CANCELED => cause,
             _ => error,
         })?;
         self.outbox.notices.extend(notices);

@@ -6,25 +6,22 @@
 //! | `execution` | the job, its locks and its commit |
 //! | `database` | FLASHBACK DATABASE, for another database or a dropped one |
 //! | `restore` | tables of a backup |
+//! | `result` | the rows that the statement returns |
 
 mod database;
 mod execution;
 mod names;
 pub(crate) mod restore;
+pub(super) mod result;
 
 use std::sync::Arc;
 
-use catalog::{
-    error::{SqlResult, sql_bail, sql_error},
-    types::{Datum, PgType, Text},
-};
-use ddl::flashback::ReportLine;
+use catalog::error::{SqlResult, sql_bail, sql_error};
 use futures::FutureExt;
 use proto::{Timestamp, version::Feature};
 use syntax::flashback::{Flashback, Subject, TAG};
 
 use crate::{
-    field::Field,
     keyplan::run::Rows,
     session::{
         Session,
@@ -32,19 +29,6 @@ use crate::{
         state::{CommandTag, RunningStatement, completed_statement_with_rows},
     },
 };
-
-const COLUMNS: [(&str, PgType); 5] = [
-    ("object", PgType::Text),
-    ("definition", PgType::Text),
-    ("inserted", PgType::Int8),
-    ("updated", PgType::Int8),
-    ("deleted", PgType::Int8),
-];
-
-/// Returns the columns of the statement's result.
-pub(super) fn result_fields() -> Arc<[Field]> {
-    COLUMNS.map(|(name, column_type)| Field::computed(name, column_type)).into()
-}
 
 /// Runs FLASHBACK, and commits it. Fails with 25001 in a transaction block.
 pub(super) async fn run(session: &mut Session, statement: &Flashback, single: bool) -> SqlResult<RunningStatement> {
@@ -66,17 +50,11 @@ pub(super) async fn run(session: &mut Session, statement: &Flashback, single: bo
     };
     session.commit().await?;
 
-    let types = COLUMNS.map(|(_, column_type)| column_type.plain()).to_vec();
+    let types = result::COLUMNS.map(|(_, column_type)| column_type.plain()).to_vec();
     let shape = Arc::new(RowShape { types, settings: session.state.settings.format.clone() });
-    let rows = Rows { count: lines.len(), datums: lines.into_iter().flat_map(row_of).collect() };
+    let rows = Rows { count: lines.len(), datums: lines.into_iter().flat_map(result::row_of).collect() };
     let tag = if statement.is_dry_run { format!("{TAG} DRY RUN") } else { TAG.to_owned() };
     Ok(completed_statement_with_rows(shape, rows, CommandTag::Fixed(tag)))
-}
-
-fn row_of(line: ReportLine) -> [Datum; 5] {
-    let text = |text: Option<String>| text.map_or(Datum::Null, |text| Datum::Text(Text::from(text)));
-    let count = |count: Option<u64>| count.map_or(Datum::Null, |count| Datum::Int8(count.cast_signed()));
-    [text(Some(line.object)), text(line.definition), count(line.inserted), count(line.updated), count(line.deleted)]
 }
 
 impl Session {

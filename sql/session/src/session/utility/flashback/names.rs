@@ -6,10 +6,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, Table,
     access::{Class, Securable},
     descriptor::TEMPORARY,
-    error::{SqlError, SqlResult, SqlState, sql_bail, sql_error},
+    error::{Severity, SqlError, SqlResult, SqlState, sql_bail, sql_error},
     garbage::Garbage,
     name::RelationName,
     store::{
@@ -59,6 +59,20 @@ fn find_relation(name: &RelationName, past: &CatalogSnapshot, today: &CatalogSna
         }
         named_then => id_of(&named_then?, past),
     }
+}
+
+/// Warns of the tables that were emptied or dropped together with the `named` ones, as by CASCADE, and stay so.
+fn left_out_warning(endings: &[Ending], named: &[(Timestamp, u32)], past: &CatalogSnapshot) -> Option<SqlError> {
+    let is_named = |id: u32| past.upwards(id).any(|table| named.iter().any(|(_, named)| *named == table.id));
+    let companions = endings.iter().filter(|(ts, _)| named.iter().any(|(named_ts, _)| named_ts == ts));
+    let tables = companions.filter_map(|(_, object)| past.by_id(object.oid)).filter(|table| !is_named(table.id));
+    let is_visible = |table: &&Table| table.family.materialized.is_none() && !table.is_temporary();
+    let roots = tables.filter(is_visible).filter_map(|table| past.upwards(table.id).last());
+    let names = Vec::from_iter(BTreeSet::from_iter(roots.map(|table| table.shown_name().to_string()))).join(", ");
+
+    let message = format!("the same transaction has dropped or truncated {names}, which this flashback leaves out");
+    let warning = SqlError::notice(Severity::Warning, SqlState::WARNING, message);
+    (!names.is_empty()).then(|| warning.with_hint("Flash those back TO BEFORE DROP too."))
 }
 
 impl Session {
@@ -120,7 +134,8 @@ impl Session {
             Some(relation) => id_of(&relation, &past),
             None => Err(not_yet_created(name).with_hint("Bring the tables back one by one.")),
         };
-        let ids = names.iter().zip(&found).map(id_then).collect::<SqlResult<_>>()?;
+        let ids: Vec<u32> = names.iter().zip(&found).map(id_then).collect::<SqlResult<_>>()?;
+        self.outbox.notices.extend(left_out_warning(&endings, &found, &past));
         Ok(Request { ts, relations: Some(ids), new_name, source: Source::History })
     }
 
