@@ -639,17 +639,17 @@ async fn the_past_stays_until_all_stores_have_told_their_flags() {
         let safe_point = &pd.state.lock().safe_point;
         safe_point.retention_ms.max(safe_point.possible_retention_ms)
     };
-    assert_eq!(kept_ms(&pd), HOUR_MS / 6);
+    assert_eq!(kept_ms(&pd), HOUR_MS);
 
     report(3, None).await.expect("leads");
     assert_eq!(kept_ms(&pd), proto::settings::GC_RETENTION_MAX_MS, "no past was given up so far");
 
-    let flags = wire::ClusterSettings { gc_retention_ms: Some(HOUR_MS), ..Default::default() };
+    let flags = wire::ClusterSettings { gc_retention_ms: Some(2 * HOUR_MS), ..Default::default() };
     report(3, Some(flags)).await.expect("leads");
-    assert_eq!(kept_ms(&pd), HOUR_MS);
+    assert_eq!(kept_ms(&pd), 2 * HOUR_MS);
 
     report_all(&pd, now(2)).await;
-    assert_eq!(kept_ms(&lead(&region, 6, now(3)).await), HOUR_MS, "the flag is stored");
+    assert_eq!(kept_ms(&lead(&region, 6, now(3)).await), 2 * HOUR_MS, "the flag is stored");
 }
 
 #[tokio::test]

@@ -57,11 +57,11 @@ async fn the_founders_flags_outlive_their_nodes() {
 #[tokio::test]
 async fn only_alter_system_shortens_the_retention() {
     let mut cluster = Cluster::launch(1);
-    assert_eq!(rows(&connect(&cluster).await, SETTINGS).await, "10min|30min|96MB|1min");
+    assert_eq!(rows(&connect(&cluster).await, SETTINGS).await, "1h|30min|96MB|1min");
 
     let client = restart(&mut cluster, &["--gc-retention=1s", "--down-after=10s"]).await;
-    assert_eq!(rows(&client, SETTINGS).await, "10min|10s|96MB|1min");
-    assert_eq!(retention_of_pd(&client).await, "00:10:00");
+    assert_eq!(rows(&client, SETTINGS).await, "1h|10s|96MB|1min");
+    assert_eq!(retention_of_pd(&client).await, "01:00:00");
 
     rows(&client, "ALTER SYSTEM SET flaredb.gc_retention = '5min'").await;
     let client = restart(&mut cluster, &FLAGS).await;
