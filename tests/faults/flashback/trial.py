@@ -14,7 +14,7 @@ from tests.faults.flashback.state import FOREIGN_KEY, State, differences, dump, 
 
 # The errors with which tables that do not fit the others are refused.
 REFUSALS = ("23503", "23514", "2BP01", "42P07", "42P17")
-RESTORE_REFUSAL = re.compile("foreign key|which was dropped|already exists|is taken")
+RESTORE_REFUSAL = re.compile("foreign key|which was dropped|already exists|is taken|was only renamed")
 UNDO_HINT = re.compile(r"To undo it, flash back (TO SYSTEM TIME '.*')")
 
 

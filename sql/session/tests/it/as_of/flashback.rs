@@ -326,13 +326,15 @@ async fn a_database_goes_back_from_inside_and_returns_after_its_drop() {
 async fn what_commits_while_it_waits_for_its_lock_goes_back_too() {
     let local = local();
     let node = node(&local).await;
-    let (mut session, mut writer, mut observer) = (connect(&node), connect(&node), connect(&node));
+    let (mut session, mut writer) = (connect(&node), connect(&node));
     play(&local, &mut session, SHOP).await;
     let flashback = format!("flashback table sale to system time {}", local.client.timestamp().await.unwrap());
 
     run(&mut writer, &["update sale set total = 1", "begin", "lock sale in row exclusive mode"]).await;
     let late_write = async {
-        while rows(&mut observer, "select 1 from pg_locks where not granted").await.unwrap().is_empty() {
+        let deadline = local.clock.now() + std::time::Duration::from_secs(30);
+        while local.client.row_locks().await.unwrap().iter().all(|(_, lock)| lock.granted) {
+            assert!(local.clock.now() < deadline, "the flashback does not wait");
             tokio::task::yield_now().await;
         }
         run(&mut writer, &["update sale set total = 2", "insert into sale (total) values (9)", "commit"]).await;

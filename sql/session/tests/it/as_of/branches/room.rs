@@ -240,21 +240,18 @@ async fn what_a_branch_copies_at_once_must_fit() {
 #[tokio::test]
 async fn a_claim_on_the_whole_cluster_is_narrowed() {
     let local = local();
-    let (node, mut admin) = start(&local).await;
+    let (_node, mut admin) = start(&local).await;
     local.pd.set_free_bytes(NO_ROOM);
     play(&local, &mut admin, "create database b template shop as of system time '-0s'").await;
     await_pause(&local, &mut admin, "b").await;
 
-    // As release 0.2 has left it. Another node then takes the job over.
+    // As release 0.2 has left it. The job then begins anew.
+    rows(&mut admin, "select flaredb.pause_job(job_id) from flaredb.jobs where branch = 'b'").await.unwrap();
+    becomes(&local, &mut admin, "select state from flaredb.jobs where branch = 'b'", "paused").await;
     let point = local.client.service_safe_points().await.unwrap().remove(0);
     let day = Duration::from_secs(86_400);
     local.client.set_service_safe_point(&point.service, Timestamp(point.ts), day).await.unwrap();
-    let successor = super::node(&local).await;
-    let txn = local.client.begin().await.unwrap();
-    let fill = catalog::store::branch_fills::BranchFill { gateway: successor.gateway().id() };
-    let branch = node.gateway().known_catalog().database("b").unwrap().unique_id();
-    catalog::store::branch_fills::put(&txn, branch, &fill).unwrap();
-    txn.commit(kv::CommitOptions::default()).await.unwrap();
+    rows(&mut admin, "select flaredb.resume_job(job_id) from flaredb.jobs where branch = 'b'").await.unwrap();
 
     let deadline = local.clock.now() + Duration::from_secs(30);
     while local.client.service_safe_points().await.unwrap()[0].tables != point.tables {
