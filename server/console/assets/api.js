@@ -1,9 +1,12 @@
-// Calls the console's API, and polls it.
+// Calls the console's API.
 
 import { button, dialog, h, toast } from "./dom.js";
 
 /** The key of the session's token in localStorage, which no other origin can read. */
 const TOKEN_KEY = "flaredb-token";
+
+/** A request is given up after this time, so that a connection that was lost in silence does not hold its poll. */
+const TIMEOUT_MS = 60000;
 
 /** What all pages share: the logged-in role, the latest snapshot, and the demo's nodes (null outside of the demo). */
 export const state = { session: null, snapshot: null, events: [], demo: null };
@@ -14,10 +17,11 @@ export async function call(path, body) {
     method: body ? "POST" : "GET",
     headers: { "X-FlareDB-Token": localStorage.getItem(TOKEN_KEY) ?? "none", "Content-Type": "application/json" },
     body: body && JSON.stringify(body),
+    signal: AbortSignal.timeout(TIMEOUT_MS),
   }).catch(() => Promise.reject(new Error("this node does not answer")));
-  const answer = await response.json().catch(() => ({ error: response.statusText }));
-  if (!response.ok) throw Object.assign(new Error(answer.error), { status: response.status });
-  return answer;
+  if (response.ok) return response.json();
+  const { error } = await response.json().catch(() => ({ error: response.statusText }));
+  throw Object.assign(new Error(error), { status: response.status });
 }
 
 export async function logIn(user, password, database) {
@@ -27,34 +31,6 @@ export async function logIn(user, password, database) {
 export async function logOut() {
   await call("logout", {}).catch((error) => toast(error.message, "bad"));
   localStorage.removeItem(TOKEN_KEY);
-}
-
-/**
- * Runs `step` now, and again `pause()` milliseconds after each run, until `signal` aborts. A hidden tab does not poll.
- * Each outcome is announced as a "polled" event. Returns a function that runs the step at once.
- */
-export function poll(signal, pause, step) {
-  let timer;
-  let running = false;
-  let again = false;
-  async function run() {
-    clearTimeout(timer);
-    if (signal.aborted || document.hidden) return;
-    if (running) return void (again = true);
-    running = true;
-    const error = await step().then(
-      () => null,
-      (error) => error,
-    );
-    running = false;
-    if (!signal.aborted) dispatchEvent(new CustomEvent("polled", { detail: { step, error } }));
-    timer = setTimeout(run, again ? 0 : pause());
-    again = false;
-  }
-  document.addEventListener("visibilitychange", run, { signal });
-  // The first run waits until the caller has put its elements on the page.
-  queueMicrotask(run);
-  return run;
 }
 
 /** Calls `listener` with the current snapshot and with each later one, until `signal` aborts. */
@@ -78,7 +54,7 @@ export async function act(path, body, success, running = "The change goes on. It
   pendingActions.add(request);
   await call(path, body).then(
     (answer) => (answer.running ? toast(running, "plain") : toast(success)),
-    (error) => toast(error.message, "bad"),
+    (error) => toast(error.status ? error.message : `The outcome is unknown: ${error.message}`, "bad"),
   );
   pendingActions.delete(request);
 }

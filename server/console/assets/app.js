@@ -1,12 +1,13 @@
 // The frame of the console: the login, the navigation, and the polling that all pages share.
 
-import { call, logIn, logOut, poll, state } from "./api.js";
+import { call, logIn, logOut, state } from "./api.js";
 import { backupsPage } from "./backups.js";
 import { metricsPage } from "./charts.js";
 import { button, fill, h, tooltip } from "./dom.js";
 import { heatMapPage } from "./heat_map.js";
 import { jobsPage } from "./jobs.js";
 import { overviewPage } from "./overview.js";
+import { poll, staleness } from "./polling.js";
 import { regionsPage } from "./regions.js";
 import { replicationPage } from "./replication.js";
 import { sessionsPage } from "./sessions.js";
@@ -32,6 +33,11 @@ const PAGES = {
 };
 const DEMO_POLL_MS = 1000;
 const SESSION_POLL_MS = 5000;
+/** The snapshot is asked for at least this often, which shows that the node still answers. */
+const CLUSTER_POLL_MS_MAX = 2000;
+const CLUSTER_PATIENCE_MS = 3500;
+/** How much older than its interval a snapshot may be. */
+const SNAPSHOT_GRACE_MS = 3000;
 
 const root = document.getElementById("root");
 const logo = () => h(".logo", h("img", { src: "/assets/icon.svg", alt: "" }), "FlareDB");
@@ -99,10 +105,11 @@ function pollCluster(signal) {
   let refreshMs = 1000;
   poll(
     signal,
-    () => refreshMs,
-    async () => {
-      const { snapshot, events, error, refresh_ms } = await call(`cluster?known=${state.snapshot?.at_ms ?? 0}`);
+    () => Math.min(refreshMs, CLUSTER_POLL_MS_MAX),
+    async (tellAge) => {
+      const { snapshot, events, error, refresh_ms, age_ms } = await call(`cluster?known=${state.snapshot?.at_ms ?? 0}`);
       refreshMs = refresh_ms;
+      tellAge(age_ms ?? -Infinity);
       if (snapshot) {
         snapshot.regions = snapshot.regions.map(([id, label, leader, voters, learners, bytes, reads, writes]) => {
           return { id, label: snapshot.labels[label], leader, voters, learners, bytes, reads, writes };
@@ -111,26 +118,27 @@ function pollCluster(signal) {
         dispatchEvent(new Event("snapshot"));
       }
       if (error) throw new Error(error);
+      if (age_ms > refresh_ms + SNAPSHOT_GRACE_MS) throw new Error("a new PD has not heard of all regions yet");
     },
+    CLUSTER_PATIENCE_MS,
   );
 }
 
-/** Shows the failures of polls in `banner`, and returns to the login form when the login has ended. */
-function watchFailures(signal, banner, checkSession) {
-  const failures = new Map();
-  const show = () => fill(banner, failures.size > 0 && `Not up to date: ${[...new Set(failures.values())].join("; ")}`);
-  addEventListener(
-    "polled",
-    ({ detail: { step, error } }) => {
-      if (error?.status === 401 && step === loadSession) return showLogin("Your login has ended.");
-      if (error?.status === 401) checkSession();
-      if (error && error.status !== 401) failures.set(step, error.message);
-      else failures.delete(step);
-      show();
-    },
-    { signal },
-  );
-  addEventListener("hashchange", () => failures.clear(), { signal });
+/** Greys the page out while it is stale, and says why in `banner`. */
+function watchStaleness(signal, banner, content) {
+  function show() {
+    const stale = staleness();
+    content.classList.toggle("stale", stale !== null);
+    fill(banner, stale && [`Not up to date: ${stale.reasons}.`, stale.age && ` What you see is ${stale.age} old.`]);
+  }
+  addEventListener("staleness", show, { signal });
+}
+
+/** Returns to the login form when the login has ended. */
+function watchLogin(signal) {
+  const checkSession = poll(signal, () => SESSION_POLL_MS, loadSession);
+  const react = ({ detail: step }) => (step === loadSession ? showLogin("Your login has ended.") : checkSession());
+  addEventListener("unauthorized", react, { signal });
 }
 
 function showFrame() {
@@ -151,17 +159,15 @@ function showFrame() {
     page.abort();
     page = new AbortController();
     tooltip();
+    document.querySelector("dialog")?.close();
     for (const link of links) link.ariaCurrent = link.hash === `#${name}` ? "page" : null;
     document.title = `${PAGES[name][0]} · FlareDB`;
     content.replaceChildren(...PAGES[name][1](page.signal, argument));
   }
   signal.addEventListener("abort", () => page.abort());
   addEventListener("hashchange", route, { signal });
-  watchFailures(
-    signal,
-    banner,
-    poll(signal, () => SESSION_POLL_MS, loadSession),
-  );
+  watchStaleness(signal, banner, content);
+  watchLogin(signal);
   pollCluster(signal);
   pollDemo(signal, () => dispatchEvent(new Event("demo")));
   route();

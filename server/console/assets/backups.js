@@ -1,7 +1,8 @@
 // The page "Backups": the backup schedule, and the times that can be restored.
 
-import { call, poll } from "./api.js";
+import { call } from "./api.js";
 import { card, fill, format, h, table } from "./dom.js";
+import { poll } from "./polling.js";
 
 const POLL_MS = 2000;
 const NO_SCHEDULE = "No backups are scheduled. Schedule them with: flaredb backup schedule set --to LOCATION";

@@ -1,7 +1,8 @@
 // Charts, and the page "Metrics". The node draws each chart as SVG; the page adds the legend and the values under the pointer.
 
-import { call, poll } from "./api.js";
+import { call } from "./api.js";
 import { card, choice, dot, format, h, tooltip } from "./dom.js";
+import { poll } from "./polling.js";
 
 /** Nodes take a sample every five seconds. */
 const POLL_MS = 5000;

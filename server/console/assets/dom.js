@@ -38,13 +38,35 @@ let pressed = null;
 addEventListener("pointerdown", (event) => (pressed = event.target), true);
 for (const type of ["pointerup", "pointercancel"]) addEventListener(type, () => (pressed = null), true);
 
-/** Replaces the children of an element, unless they are unchanged or the user is pressing or selecting in them. */
+/** What tells a control from the others in its list: its text, and what it is for. */
+function identity(control) {
+  const row = control.closest("tr, .wait")?.querySelector("td, b");
+  return [control.textContent, control.closest("[id]")?.id, row?.textContent].join();
+}
+
+/** Returns the control in `element` that has this identity, unless several have it. */
+function controlOf(element, wanted) {
+  const controls = [...element.querySelectorAll("a, button")].filter((control) => identity(control) === wanted);
+  return controls.length === 1 ? controls[0] : null;
+}
+
+/**
+ * Replaces the children of an element, unless they are unchanged or the user is pressing or selecting in them.
+ * The keyboard's focus stays on its control.
+ */
 export function fill(element, ...children) {
   const selection = getSelection();
-  if (element.contains(pressed) || (!selection.isCollapsed && element.contains(selection.anchorNode))) return;
+  const isSelected = !selection.isCollapsed && element.contains(selection.anchorNode);
+  element.toggleAttribute("data-held", isSelected);
+  if (element.contains(pressed) || isSelected) return;
+
   const replacement = element.cloneNode(false);
   replacement.append(...present(children));
-  if (!replacement.isEqualNode(element)) element.replaceChildren(...replacement.childNodes);
+  if (replacement.isEqualNode(element)) return;
+  const focused = element.contains(document.activeElement) && identity(document.activeElement);
+  const keepsFocus = focused && controlOf(element, focused);
+  element.replaceChildren(...replacement.childNodes);
+  if (keepsFocus) controlOf(element, focused)?.focus({ preventScroll: true });
 }
 
 export const card = (title, tools, ...body) => h("section.card", h("header", h("h2", title), h(".tools", tools)), body);
@@ -158,6 +180,7 @@ const digits = (value) => value.toLocaleString("en", { maximumFractionDigits: va
 /** Formatters by the names of `Unit` in chart.rs. */
 export const format = {
   count: digits,
+  counted: (value, noun) => `${digits(value)} ${noun}${value === 1 ? "" : "s"}`,
   percent: (value) => `${Math.round(value)} %`,
   bytes(value) {
     const power = Math.min(4, Math.floor(Math.log2(Math.max(1, value)) / 10));

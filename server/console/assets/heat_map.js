@@ -1,7 +1,8 @@
 // The page "Heat map": keys from top to bottom, time from left to right, and load as colour.
 
-import { call, poll } from "./api.js";
+import { call } from "./api.js";
 import { COLORS, card, choice, context2d, fit, format, h, tooltip } from "./dom.js";
+import { poll } from "./polling.js";
 
 /** The node adds a column every ten seconds at most. */
 const POLL_MS = 10000;

@@ -1,7 +1,8 @@
 // The page "Jobs": long commands of sessions, and the background jobs of all nodes.
 
-import { call, confirmAction, poll } from "./api.js";
+import { call, confirmAction } from "./api.js";
 import { badge, bar, button, card, fill, format, h, storeName, table } from "./dom.js";
+import { poll } from "./polling.js";
 
 const POLL_MS = 2000;
 const STATE_TONES = { running: "accent", succeeded: "good", retrying: "warn", paused: "warn", failed: "bad" };

@@ -1,14 +1,15 @@
 // The page "Overview": key figures, the map, two charts, what needs attention, and the latest events.
 
-import { call, onSnapshot, poll, state } from "./api.js";
+import { call, onSnapshot, state } from "./api.js";
 import { chartCards } from "./charts.js";
 import { card, fill, format, h } from "./dom.js";
+import { poll, staleness } from "./polling.js";
 import { RegionMap } from "./region_map.js";
 import { eventList } from "./regions.js";
 import { pollSizes, totalSize } from "./sizes.js";
 import { isLost } from "./stores.js";
 
-const ATTENTION_POLL_MS = 5000;
+const ATTENTION_POLL_MS = 3000;
 const CHART_WINDOW_MS = 300000;
 /** The number of events on this page. */
 const EVENTS = 12;
@@ -20,6 +21,8 @@ function unnoticedStops() {
 }
 
 function findingList(findings) {
+  const isUnknown = staleness() !== null || !state.snapshot || state.snapshot.stores.some(isLost);
+  if (findings.length === 0 && isUnknown) return h(".finding.warn", "It is unknown whether anything needs attention");
   if (findings.length === 0) return h(".finding.good", "Nothing needs attention");
   return findings.map(({ severity, text, page }) =>
     h(`a.finding.${severity === "critical" ? "bad" : "warn"}`, { href: `#${page}` }, text),
@@ -42,6 +45,7 @@ export function overviewPage(signal) {
       showFindings();
     },
   );
+  addEventListener("staleness", showFindings, { signal });
   onSnapshot(signal, (snapshot) => {
     const up = snapshot.stores.filter((store) => !isLost(store)).length;
     fill(stores, `${up} of ${snapshot.stores.length}`);
@@ -54,7 +58,7 @@ export function overviewPage(signal) {
     storeStates = current;
   });
   // A failure needs no message here, because the findings say when SQL does not answer.
-  pollSizes(signal, "", async (answer) => fill(data, await answer.then(totalSize, () => "–")));
+  pollSizes(signal, () => "", async (answer) => fill(data, await answer.then(totalSize, () => "–")));
   const { cards } = chartCards(
     signal,
     ["throughput", "latency"],

@@ -59,7 +59,7 @@ export class RegionMap {
           store.id === pd_store && !isLost(store) && badge("PD", "accent"),
           stateBadge(store, true),
         );
-        const counts = h(".muted", `${format.count(store.leaders)} leaders · ${format.count(store.replicas)} replicas`);
+        const counts = h(".muted", format.counted(store.leaders, "leader"), " · ", format.counted(store.replicas, "replica"));
         const node = state.demo?.find((node) => node.address === store.address);
         return h(
           ".lane",

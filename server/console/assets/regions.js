@@ -1,7 +1,7 @@
 // The page "Regions": the map, the details and actions of one region, the busiest regions, and the events.
 
 import { act, call, onSnapshot, state } from "./api.js";
-import { badge, button, card, empty, fill, format, h, storeName, table } from "./dom.js";
+import { badge, button, card, empty, fill, format, h, storeName, table, toast } from "./dom.js";
 import { RegionMap } from "./region_map.js";
 import { isLost } from "./stores.js";
 
@@ -110,6 +110,7 @@ export function regionsPage(signal, argument) {
     selected = id;
     history.replaceState(null, "", `#regions/${id}`);
     map.select(id);
+    fill(details, card(`Region ${id}`, null));
     showDetails();
   }
   async function showDetails() {
@@ -119,8 +120,9 @@ export function regionsPage(signal, argument) {
         details,
         selected && card(`Region ${selected}`, null, empty("There is no such region. It may have been merged.")),
       );
-    const borders = await call(`region?id=${region.id}`).catch(() => null);
-    if (!borders || region.id !== selected) return;
+    const borders = await call(`region?id=${region.id}`).catch((error) => error);
+    if (region.id !== selected) return;
+    if (borders instanceof Error) return fill(details, card(`Region ${region.id}`, null, empty(borders.message)));
     const { id } = region;
     const split = () => act("action", { action: "split", region: id, epoch: borders.epoch }, `Region ${id} is split.`);
     const release = () => act("action", { action: "release", region: id }, `PD may move region ${id} again.`);
@@ -133,10 +135,11 @@ export function regionsPage(signal, argument) {
     );
   }
   function find({ target: { value } }) {
-    const { regions } = state.snapshot;
-    const found = regions.find((region) => String(region.id) === value || region.label === value);
-    const match = found ?? (value && regions.find((region) => region.label.includes(value)));
-    if (match) select(match.id);
+    if (!value.trim()) return;
+    call(`find-region?${new URLSearchParams({ search: value.trim() })}`).then(
+      ({ id }) => select(id),
+      (error) => toast(error.message, "bad"),
+    );
   }
   const map = new RegionMap(signal, select);
   const search = h("input", {

@@ -1,7 +1,8 @@
 // The page "Replication": slots and subscriptions, with their lag.
 
-import { call, poll } from "./api.js";
+import { call } from "./api.js";
 import { badge, card, fill, format, h, table } from "./dom.js";
+import { poll } from "./polling.js";
 
 const POLL_MS = 2000;
 const STATE_TONES = { active: "good", applying: "good", copying: "accent", lost: "bad", failing: "bad" };

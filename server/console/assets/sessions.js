@@ -1,11 +1,15 @@
 // The page "Sessions": who waits for whom, and the sessions of all nodes.
 
-import { call, confirmAction, poll, state } from "./api.js";
+import { call, confirmAction, state } from "./api.js";
 import { badge, button, card, empty, fill, format, h, storeName, table } from "./dom.js";
+import { poll } from "./polling.js";
 
 const POLL_MS = 2000;
 /** Longer chains of waits are not indented further. */
 const INDENT_MAX = 6;
+
+/** Stands for the holders of locks that have no session. */
+const NO_SESSION = { pid: 0, blocked_by: [] };
 
 const age = (seconds) => (seconds == null ? "" : format.seconds(seconds));
 
@@ -21,24 +25,30 @@ function stateBadge({ state, wait_event_type, wait_event }) {
   return badge(state ?? "unknown", state === "active" ? "good" : state?.startsWith("idle in") ? "warn" : "plain");
 }
 
-function actions({ pid, state, usename }) {
+/** Each action names the start of what it is meant for, so that it hits no later statement or session. */
+function actions({ pid, state, usename, query, statement_us, session_us }) {
   const who = `session ${pid} of ${usename}`;
   const cancel = () =>
     confirmAction(
       "Cancel statement",
-      `The running statement of ${who} fails, and the session stays open.`,
-      { action: "cancel", pid },
+      [`This statement of ${who} fails, and the session stays open:`, h("code.clamp", query)],
+      { action: "cancel", pid, started_us: statement_us },
       "The statement was cancelled.",
     );
   const terminate = () =>
     confirmAction(
       "End session",
       `The transaction of ${who} is rolled back, and its connection is closed.`,
-      { action: "terminate", pid },
+      { action: "terminate", pid, started_us: session_us },
       "The session was ended.",
     );
-  return h(".actions", state === "active" && button("Cancel", cancel), button("End", terminate));
+  const buttons = h(".actions", state === "active" && button("Cancel", cancel), button("End", terminate));
+  // `fill` keeps buttons that look the same, with their handlers.
+  buttons.dataset.target = `${session_us} ${statement_us}`;
+  return buttons;
 }
+
+const isBlocked = (session) => session.blocked_by.length > 0 || session.wait_event_type === "Lock";
 
 /** The sessions that wait or are waited for, each after the session that blocks it. A session appears once, also in a deadlock. */
 function waitTree(sessions) {
@@ -53,7 +63,6 @@ function waitTree(sessions) {
     rows.push({ ...session, depth });
     for (const [, waiter] of waiters.get(session.pid) ?? []) visit(waiter, depth + 1);
   }
-  const isBlocked = (session) => session.blocked_by.length > 0;
   sessions.filter((session) => waiters.has(session.pid) && !isBlocked(session)).forEach((session) => visit(session, 0));
   sessions.filter(isBlocked).forEach((session) => visit(session, 0));
   return rows;
@@ -66,14 +75,16 @@ function describeLock(lock) {
 }
 
 function waitList(sessions, waits) {
-  const rows = waitTree(sessions);
+  const rows = waitTree([NO_SESSION, ...sessions]);
   if (rows.length === 0) return empty("No session waits for a lock.");
   return rows.map((session) => {
     const { pid, usename, blocked_by, depth, query } = session;
+    if (pid === NO_SESSION.pid) return h(".wait", "A prepared or an ended transaction holds the lock. See pg_prepared_xacts.");
     const lock = waits.find((wait) => wait.pid === pid);
     const wanted = describeLock(lock);
-    const why = blocked_by.length
-      ? `wants ${wanted.trim() || "a lock"}, blocked by ${blocked_by.join(", ")} for ${age(session.statement_seconds)}`
+    const blockers = blocked_by.map((blocker) => blocker || "that transaction").join(", ");
+    const why = isBlocked(session)
+      ? `wants ${wanted.trim() || "a lock"}, blocked${blockers && ` by ${blockers}`} for ${age(session.statement_seconds)}`
       : `holds the lock${session.transaction_seconds ? `, in a transaction for ${age(session.transaction_seconds)}` : ""}`;
     const text = h(
       "",
@@ -81,7 +92,7 @@ function waitList(sessions, waits) {
       h("code.clamp", query),
     );
     const style = { marginLeft: `${28 * Math.min(depth, INDENT_MAX)}px` };
-    return h(blocked_by.length ? ".wait.blocked" : ".wait", { style }, text, actions(session));
+    return h(isBlocked(session) ? ".wait.blocked" : ".wait", { style }, text, actions(session));
   });
 }
 

@@ -1,7 +1,8 @@
 // The sizes of databases, tables and indexes. The pages share one measurement, so that they show the same figures.
 
-import { call, poll, state } from "./api.js";
+import { call, state } from "./api.js";
 import { format } from "./dom.js";
+import { poll } from "./polling.js";
 
 /** The most rows that the node sends of a list: `ROWS_MAX` in queries.rs. */
 export const ROWS_MAX = 500;
@@ -18,7 +19,7 @@ function measure(query) {
   if (latest?.session === state.session && latest.query === query && start < latest.expiry) return latest.answer;
 
   const measurement = { session: state.session, query, expiry: Infinity };
-  measurement.answer = call(`sizes${query}`).finally(() => {
+  measurement.answer = call(`sizes?${query}`).finally(() => {
     const end = performance.now();
     measurement.expiry = end + Math.min(Math.max(LIFETIME_FACTOR * (end - start), LIFETIME_MS_MIN), LIFETIME_MS_MAX);
   });
@@ -30,13 +31,14 @@ function measure(query) {
 
 /**
  * Calls `listener` with a promise of the sizes, now and whenever they expire, until `signal` aborts.
- * `query` is the URL's query that names a database, or empty for the database of the login.
+ * `query` returns the URL's query that chooses the tables. Returns a function that follows a change of it.
  */
 export function pollSizes(signal, query, listener) {
-  poll(
+  return poll(
     signal,
     () => Math.min(latest.expiry - performance.now(), LIFETIME_MS_MAX),
-    () => listener(measure(query)),
+    () => listener(measure(query())),
+    LIFETIME_MS_MAX,
   );
 }
 

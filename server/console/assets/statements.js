@@ -1,11 +1,10 @@
 // The page "Statements": the statements that take the most time, a search among all, and their plans.
 
-import { call, poll } from "./api.js";
+import { call } from "./api.js";
 import { bar, button, card, choice, dialog, fill, format, h, table } from "./dom.js";
+import { poll } from "./polling.js";
 
 const POLL_MS = 5000;
-/** The number of statements that are shown. */
-const SHOWN = 50;
 const ORDERS = { "Total time": "total_ms", "Mean time": "mean_ms", Calls: "calls", Rows: "rows" };
 /** Hides the button for statements such as COMMIT. The node decides what it plans. */
 const MAY_HAVE_PLAN = /^[\s(]*(\/\*|--|select|insert|update|delete|merge|with|values|table)/i;
@@ -47,7 +46,7 @@ async function showPlan({ query, query_id, role_oid, database_oid }) {
 }
 
 export function statementsPage(signal) {
-  let [statements, order] = [[], ORDERS["Total time"]];
+  let order = ORDERS["Total time"];
   const list = h("", { id: "statements" });
   const search = h("input", {
     type: "search",
@@ -55,8 +54,7 @@ export function statementsPage(signal) {
     ariaLabel: "Find a statement",
     oninput: () => refresh(),
   });
-  function show() {
-    const top = statements.toSorted((a, b) => b[order] - a[order]).slice(0, SHOWN);
+  function show(top, measure) {
     fill(
       list,
       table(
@@ -66,7 +64,7 @@ export function statementsPage(signal) {
             (row) => [h("code.clamp", row.query), h(".muted", `${row.role} · ${row.datname ?? "a dropped database"}`)],
             "wrap",
           ],
-          ["", (row) => bar(row[order] / top[0][order])],
+          ["", (row) => bar(row[measure] / top[0][measure])],
           ["Total", duration("total_ms"), "number"],
           ["Mean", duration("mean_ms"), "number"],
           ["Max", duration("max_ms"), "number"],
@@ -83,13 +81,13 @@ export function statementsPage(signal) {
     signal,
     () => POLL_MS,
     async () => {
-      ({ statements } = await call(`statements?search=${encodeURIComponent(search.value.trim())}`));
-      show();
+      const query = new URLSearchParams({ search: search.value.trim(), order });
+      show((await call(`statements?${query}`)).statements, query.get("order"));
     },
   );
   const orders = choice(ORDERS, order, (chosen) => {
     order = chosen;
-    show();
+    refresh();
   });
   return [card("Top statements of all nodes", [search, orders], list)];
 }

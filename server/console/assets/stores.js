@@ -3,7 +3,7 @@
 import { act, confirmAction, onSnapshot, state } from "./api.js";
 import { badge, bar, button, card, fill, format, h, storeColor, storeName, table } from "./dom.js";
 
-const STATE_TONES = { up: "good", draining: "warn" };
+const STATE_TONES = { up: "good", draining: "warn", drained: "plain" };
 
 const demoNode = (store) => state.demo?.find((node) => node.address === store.address);
 /** The demo knows that a node is stopped some seconds before PD notices. */
@@ -13,12 +13,13 @@ export const isLost = (store) => ["stopped", "disconnected", "down"].includes(sh
 
 /** A store's state as a badge. With `onlyUnusual`, a store that is up has none. */
 export function stateBadge(store, onlyUnusual = false) {
-  const shown = shownState(store);
+  const shown = shownState(store) === "draining" && store.replicas === 0 ? "drained" : shownState(store);
   return !(onlyUnusual && shown === "up") && badge(shown, STATE_TONES[shown] ?? "bad");
 }
 
-/** The button that kills a running node of the demo, or starts a stopped one. */
+/** The button that starts a stopped node of the demo, or with which a superuser kills a running one. */
 export function demoButton({ node, running }, isShort) {
+  if (running && !state.session?.admin) return null;
   const [verb, path, done] = running ? ["Stop", "demo/stop", "was killed"] : ["Start", "demo/start", "is starting"];
   const send = () => act(path, { node }, `The node ${done}.`);
   return button(isShort === true ? verb : `${verb} node ${node}`, send, running ? "plain" : "primary");

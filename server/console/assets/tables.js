@@ -1,12 +1,15 @@
 // The page "Tables": the databases, and the tables and indexes of one of them, with their sizes and load.
 
-import { call, poll, state } from "./api.js";
+import { call, state } from "./api.js";
 import { badge, bar, card, choice, fill, format, h, table } from "./dom.js";
+import { poll } from "./polling.js";
 import { ROWS_MAX, pollSizes, totalSize } from "./sizes.js";
 
 const POLL_MS = 3000;
 /** A rate needs two samples of its counter, so the second follows the first sooner. */
 const SECOND_POLL_MS = 500;
+/** Sizes are costly, so they follow the search only after this pause. */
+const TYPING_MS = 700;
 const COUNTERS = ["transactions", "scans", "full_scans", "writes"];
 const ORDERS = { Size: "bytes", Scans: "scans", Writes: "writes", Name: "name" };
 
@@ -37,15 +40,13 @@ function databaseTable(databases) {
   return table(columns, databases, "");
 }
 
-/** The tables whose name or index contains `search`, sorted by the field `order`. Each is followed by its indexes. */
+/** The tables, sorted by the field `order`. Each is followed by its indexes. */
 function relationTable(tables, indexes, order, search) {
   const indexesOf = Map.groupBy(indexes, (index) => index.table_oid);
   const rows = tables
     .map((row) => ({ ...row, name: qualifiedName(row) }))
     .sort((a, b) => (order !== "name" && b[order] - a[order]) || a.name.localeCompare(b.name))
-    .map((row) => [row, ...(indexesOf.get(row.oid) ?? [])])
-    .filter((group) => group.some(({ name }) => name.toLowerCase().includes(search)))
-    .flat();
+    .flatMap((row) => [row, ...(indexesOf.get(row.oid) ?? [])]);
   const measure = order === "name" ? "bytes" : order;
   const highest = Math.max(...rows.map((row) => row[measure] ?? 0));
   const name = (row) =>
@@ -62,31 +63,42 @@ function relationTable(tables, indexes, order, search) {
   const isCut = Math.max(tables.length, indexes.length) >= ROWS_MAX;
   return [
     table(columns, rows, search ? "No table or index matches." : "This database has no tables."),
-    isCut && h("p.muted", `At most ${ROWS_MAX} tables and ${ROWS_MAX} indexes are listed, those with the most rows.`),
+    isCut && h("p.muted", `At most ${ROWS_MAX} tables and ${ROWS_MAX} indexes are listed. The search finds the others.`),
   ];
 }
 
 /** `argument` is the URL-encoded name of a database. Without it, the page shows the database of the login. */
 export function tablesPage(signal, argument) {
-  const query = argument ? `?database=${argument}` : "";
   let [lists, sizes, order] = [null, new Map(), ORDERS.Size];
   let previous = { rows: new Map(), at: 0 };
   let samples = 0;
+  let typing;
   const total = h("span.muted", { id: "total-size" });
   const [databaseList, relationList, title] = [h("", { id: "databases" }), h("", { id: "tables" }), h("span")];
-  const search = h("input", { type: "search", placeholder: "Table or index", ariaLabel: "Search", oninput: show });
+  const search = h("input", { type: "search", placeholder: "Table or index", ariaLabel: "Search", oninput: relist });
+  /** Without any choice it is empty, like the overview's, so that both pages share their sizes. */
+  function query() {
+    const choices = { database: argument && decodeURIComponent(argument), search: search.value.trim() };
+    if (order !== ORDERS.Size) choices.order = order;
+    return `${new URLSearchParams(Object.entries(choices).filter(([, value]) => value))}`;
+  }
+  function relist() {
+    refresh();
+    clearTimeout(typing);
+    typing = setTimeout(refreshSizes, TYPING_MS);
+  }
   function show() {
     if (!lists) return;
     const [databases, tables, indexes] = lists.map((rows) => rows.map((row) => ({ ...row, ...sizes.get(row.oid) })));
     fill(title, databases.filter((row) => row.is_current).map((row) => ` of ${row.name}`));
     fill(databaseList, databaseTable(databases));
-    fill(relationList, relationTable(tables, indexes, order, search.value.trim().toLowerCase()));
+    fill(relationList, relationTable(tables, indexes, order, search.value.trim()));
   }
-  poll(
+  const refresh = poll(
     signal,
     () => (samples === 1 ? SECOND_POLL_MS : POLL_MS),
     async () => {
-      const answer = await call(`tables${query}`);
+      const answer = await call(`tables?${query()}`);
       const at = performance.now();
       const rates = (row) => withRates(row, previous.rows.get(row.oid), (at - previous.at) / 1000);
       lists = [answer.databases, answer.tables, answer.indexes].map((rows) => rows.map(rates));
@@ -95,15 +107,16 @@ export function tablesPage(signal, argument) {
       show();
     },
   );
-  pollSizes(signal, query, async (answer) => {
+  const refreshSizes = pollSizes(signal, query, async (answer) => {
     const measurement = await answer;
-    sizes = byOid(measurement);
+    sizes = new Map([...sizes, ...byOid(measurement)]);
     fill(total, `${totalSize(measurement)} in all`);
     show();
   });
   const orders = choice(ORDERS, order, (chosen) => {
     order = chosen;
     show();
+    relist();
   });
   return [card("Databases", total, databaseList), card(["Tables and indexes", title], [search, orders], relationList)];
 }

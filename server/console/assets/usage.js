@@ -1,7 +1,8 @@
 // The page "Usage": what each database or role uses of each node, and its limits.
 
-import { call, poll } from "./api.js";
+import { call } from "./api.js";
 import { badge, bar, card, fill, format, h, storeName, table } from "./dom.js";
+import { poll } from "./polling.js";
 
 const POLL_MS = 2000;
 
@@ -20,7 +21,8 @@ function cpu({ cpu_cores, cpu_limit_cores }) {
 function quota(bytes, limit) {
   const used = bytes === null ? "–" : format.bytes(bytes);
   if (limit === null) return used;
-  return [h(".muted", `${used} of ${format.bytes(limit)}`), bar(bytes > limit ? 1 : bytes / Math.max(limit, 1))];
+  const mark = bytes > limit ? badge("exceeded", "bad") : bytes !== null && bar(bytes / Math.max(limit, 1));
+  return [h(".muted", `${used} of ${format.bytes(limit)}`), mark];
 }
 
 const COLUMNS = [

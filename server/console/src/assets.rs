@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = files![
     "heat_map.js",
     "jobs.js",
     "overview.js",
+    "polling.js",
     "region_map.js",
     "regions.js",
     "replication.js",

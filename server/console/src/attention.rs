@@ -16,6 +16,8 @@ const SLOW_SCORE_MIN: u32 = 50;
 /// The console warns about a process that uses more than this percentage of its memory limit. The warning comes before
 /// the node starts to refuse large statements, at 87.5 %.
 const MEMORY_PERCENT_MIN: u64 = 80;
+/// A region counts as leaderless after this many ms. PD also knows no leader for a moment while one moves.
+const LEADERLESS_MS_MIN: u64 = 2_000;
 /// The console warns about a statement that waits for a lock and has run for longer than this many seconds.
 pub const LOCK_WAIT_SECONDS: u64 = 5;
 /// The console warns about a transaction that has been open for more than this many minutes, because it holds back
@@ -90,7 +92,8 @@ pub fn findings(snapshot: &Snapshot, history: &History, activity: Result<Activit
     let missing = |region: &RegionView| region.voters.iter().filter(|store| lost_stores.contains(store)).count();
     let has_quorum = |region: &RegionView| 2 * missing(region) < region.voters.len();
     let regions = |test: &dyn Fn(&RegionView) -> bool| snapshot.regions.iter().filter(|region| test(region)).count();
-    let leaderless = regions(&|r| has_quorum(r) && (r.leader == 0 || lost_stores.contains(&r.leader)));
+    let leaderless =
+        regions(&|r| has_quorum(r) && (r.leaderless_ms >= LEADERLESS_MS_MIN || lost_stores.contains(&r.leader)));
     let misplaced = regions(&|r| missing(r) == 0 && !r.violations.is_empty());
 
     let blocked = format!("blocked for over {LOCK_WAIT_SECONDS} s");
@@ -151,7 +154,7 @@ fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
         (store.state == "damaged", Severity::Critical, "has a damaged file", "stores"),
         (is_nearly_full && !is_full, Severity::Warning, "has little free disk space", "stores"),
         (store.slow_score >= SLOW_SCORE_MIN, Severity::Warning, "has a slow disk", "stores"),
-        (store.state == "draining", Severity::Warning, "is draining", "stores"),
+        (store.state == "draining" && store.replicas > 0, Severity::Warning, "is draining", "stores"),
         (store.clock_skew_ms != 0, Severity::Warning, wrong_clock.as_str(), "stores"),
         (lacks_memory, Severity::Warning, "is near its memory limit", "metrics"),
     ];
@@ -215,6 +218,18 @@ mod tests {
             assert_eq!(found.len(), 1);
             assert_eq!(found[0].severity, severity);
             assert_eq!(found[0].text, format!("Store 2: the CA's certificate {state}"));
+        }
+    }
+
+    #[test]
+    fn a_leader_that_moves_is_no_finding_but_one_that_stays_away_is() {
+        let mut previous = test_snapshot(0, &[1, 1]);
+        for (at_ms, leaders, count) in [(1_000, [0, 1], 0), (4_000, [2, 0], 0), (5_000, [2, 0], 0), (6_000, [2, 0], 1)]
+        {
+            let mut snapshot = test_snapshot(at_ms, &leaders);
+            snapshot.follow(&previous);
+            assert_eq!(texts(&snapshot, Activity::default()), ["1 region is without a leader"][..count], "{at_ms}");
+            previous = snapshot;
         }
     }
 

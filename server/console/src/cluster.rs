@@ -107,6 +107,8 @@ pub struct RegionView {
     pub label: usize,
     /// The id of the store that leads the region, or 0 if no leader is known.
     pub leader: u64,
+    /// For how many ms the snapshots have shown it without a leader.
+    pub leaderless_ms: u64,
     /// The ids of the stores that hold the region's voters.
     pub voters: Vec<u64>,
     /// The ids of the stores that hold the region's learners.
@@ -216,6 +218,7 @@ impl Snapshot {
                 range,
                 label,
                 leader: status.leader.map_or(0, |leader| leader.store_id),
+                leaderless_ms: 0,
                 voters: stores(false),
                 learners: stores(true),
                 bytes: status.approximate_bytes,
@@ -244,6 +247,31 @@ impl Snapshot {
         let is_new_pd = self.pd_term != previous.pd_term && self.at_ms.saturating_sub(previous.at_ms) < NEW_PD_GRACE_MS;
         is_new_pd
             && (self.regions.len() < previous.regions.len() || self.regions.iter().any(|region| region.leader == 0))
+    }
+
+    /// Notes how long the regions have had no leader that had none in the `previous` snapshot either.
+    pub fn follow(&mut self, previous: &Snapshot) {
+        let leaderless = previous.regions.iter().filter(|region| region.leader == 0);
+        let earlier: HashMap<_, _> = leaderless.map(|region| (region.id, region.leaderless_ms)).collect();
+        let elapsed_ms = self.at_ms.saturating_sub(previous.at_ms);
+        for region in self.regions.iter_mut().filter(|region| region.leader == 0) {
+            region.leaderless_ms = earlier.get(&region.id).map_or(0, |ms| ms + elapsed_ms);
+        }
+    }
+
+    /// Returns the region with the id `search`, or else the first region of the table that has this name, or whose name
+    /// contains it. Case makes no difference.
+    pub fn find_region(&self, search: &str, tables: &TableNames) -> Option<&RegionView> {
+        let wanted = search.to_lowercase();
+        let of_table = |matches: &dyn Fn(&str) -> bool| {
+            let (range, _) = tables.0.iter().find(|(_, name)| matches(&name.to_lowercase()))?;
+            self.regions.iter().find(|region| region.range.intersect(range).is_some())
+        };
+        let by_id = self.regions.iter().find(|region| search.parse() == Ok(region.id));
+        by_id
+            .or_else(|| of_table(&|name| name == wanted))
+            .or_else(|| of_table(&|name| name.rsplit('.').next() == Some(&wanted)))
+            .or_else(|| of_table(&|name| name.contains(&wanted)))
     }
 
     /// Returns how long this snapshot is served to browsers before it is fetched again, in milliseconds. The time grows
@@ -302,6 +330,20 @@ mod tests {
         assert_eq!([range(101, 106), range(0, 102)].map(|r| tables.label(&r)), ["2 tables: a, b", "system and a"]);
         let many = TableNames::new((101..110_u64).map(|id| (id, format!("t{id}"))));
         assert_eq!(many.label(&range(100, 200)), "9 tables: t101, t102, t103, t104, …");
+    }
+
+    #[test]
+    fn a_search_finds_each_table_of_a_region_and_prefers_a_whole_name() {
+        let names = ["a", "b", "c", "d", "Äpfel", "order_items", "shop.order"];
+        let tables = TableNames::new((101..).zip(names.map(str::to_owned)));
+        let prefix = |id| keyspace::table_prefix(keyspace::SQL_KEYSPACE, id);
+        let mut snapshot = test_snapshot(0, &[1, 1, 1]);
+        for (region, (from, to)) in snapshot.regions.iter_mut().zip([(101, 106), (106, 107), (107, 108)]) {
+            region.range = KeyRange { start: prefix(from), end: prefix(to) };
+        }
+
+        let found = ["äpfel", "order", "items", "3", "nothing"].map(|it| Some(snapshot.find_region(it, &tables)?.id));
+        assert_eq!(found, [Some(1), Some(3), Some(2), Some(3), None]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use tonic::{Code, Request, Status};
 
 use super::{
     login::{LoggedInUser, TRANSPORT},
-    queries,
+    queries::{self, SESSION_US, STATEMENT_US},
     reply::{ApiError, Reply, json, read_json},
     sql::SessionIdentity,
 };
@@ -25,11 +25,15 @@ const WAIT_MS: u64 = 20_000;
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
 enum Action {
+    /// `started_us` is the start of the statement that the page has shown, since 1970.
     Cancel {
         pid: i32,
+        started_us: i64,
     },
+    /// `started_us` is the start of the session.
     Terminate {
         pid: i32,
+        started_us: i64,
     },
     Job {
         job: u64,
@@ -83,8 +87,14 @@ pub(super) async fn run(State(console): State<Arc<Console>>, viewer: LoggedInUse
 
     let mut operation = None;
     match action {
-        Action::Cancel { pid } => signal_backend(&console, &viewer, "pg_cancel_backend", pid).await?,
-        Action::Terminate { pid } => signal_backend(&console, &viewer, "pg_terminate_backend", pid).await?,
+        Action::Cancel { pid, started_us } => {
+            let target = format!("pid = {pid} AND state = 'active' AND {STATEMENT_US} = {started_us}");
+            signal_backend(&console, &viewer, "pg_cancel_backend", &target, "statement").await?;
+        }
+        Action::Terminate { pid, started_us } => {
+            let target = format!("pid = {pid} AND {SESSION_US} = {started_us}");
+            signal_backend(&console, &viewer, "pg_terminate_backend", &target, "session").await?;
+        }
         Action::Job { job, verb } => {
             let function = match verb {
                 JobVerb::Pause => "pause_job",
@@ -147,11 +157,18 @@ fn log_action(viewer: &LoggedInUser, action: Action) {
     tracing::info!(target: AUDIT_LOG, event = "call", user, system_user, %client, service = TRANSPORT, method = ?action, admitted);
 }
 
-/// Cancels or terminates the session `pid` by calling the SQL `function` as the viewer's role. That function checks the
+/// Calls the SQL `function` for the row `target` of `pg_stat_activity`, as the viewer's role. That function checks the
 /// role's privileges.
-async fn signal_backend(console: &Console, viewer: &LoggedInUser, function: &str, pid: i32) -> Result<(), ApiError> {
-    match queries::query_value(console, viewer, format!("SELECT {function}({pid})")).await?.as_str() {
+async fn signal_backend(
+    console: &Console,
+    viewer: &LoggedInUser,
+    function: &str,
+    target: &str,
+    noun: &str,
+) -> Result<(), ApiError> {
+    let query = format!("SELECT {function}((SELECT min(pid) FROM pg_stat_activity WHERE {target}))");
+    match queries::query_value(console, viewer, query).await?.as_str() {
         "t" => Ok(()),
-        _ => Err(ApiError::bad_request(format!("there is no session with the process id {pid}"))),
+        _ => Err(ApiError::bad_request(format!("That {noun} has ended, or its node does not answer."))),
     }
 }

@@ -150,6 +150,7 @@ pub fn router(console: Arc<Console>) -> Router {
         .route("/api/session", get(login::get_session))
         .route("/api/cluster", get(views::get_cluster))
         .route("/api/region", get(views::get_region))
+        .route("/api/find-region", get(views::find_region))
         .route("/api/heat_map", get(views::get_heat_map))
         .route("/api/charts", get(views::get_charts))
         .route("/api/attention", get(views::get_problems))

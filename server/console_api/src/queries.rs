@@ -20,23 +20,36 @@ const ROWS_MAX: usize = 500;
 const CUT_TEXT_BYTES: usize = 1_021;
 /// The first words of the statements that have a plan.
 const PLANNED_COMMANDS: [&str; 8] = ["select", "insert", "update", "delete", "merge", "with", "values", "table"];
+/// The number of statements that are listed.
+const STATEMENTS_MAX: usize = 50;
 
-/// The query for the list of sessions. Those that wait for a lock come first, then those in a transaction, so that the
+/// The starts of a session and of its statement in `pg_stat_activity`, in µs since 1970.
+pub(super) const SESSION_US: &str = "(extract(epoch FROM backend_start) * 1000000)::int8";
+pub(super) const STATEMENT_US: &str = "(extract(epoch FROM query_start) * 1000000)::int8";
+
+/// Returns the query for the list of sessions. Those that wait for a lock come first, then those in a transaction, so that the
 /// row limit only cuts off idle sessions.
-const SESSIONS: &str = "\
+fn sessions() -> String {
+    format!(
+        "\
     SELECT pid, store_id, usename, datname, application_name, client_addr, state, wait_event_type, wait_event, \
-      left(query, 1024) AS query, \
+      left(query, 1024) AS query, {SESSION_US} AS session_us, {STATEMENT_US} AS statement_us, \
       extract(epoch FROM now() - xact_start) AS transaction_seconds, extract(epoch FROM now() - query_start) AS statement_seconds \
     FROM pg_stat_activity LEFT JOIN flaredb.sessions USING (pid) WHERE pid <> pg_backend_pid() \
-    ORDER BY wait_event_type IS DISTINCT FROM 'Lock', xact_start NULLS LAST, pid";
+    ORDER BY wait_event_type IS DISTINCT FROM 'Lock', xact_start NULLS LAST, pid"
+    )
+}
 
 /// The query that lists lock waits, with the process ids of the blockers. It looks up each blocking transaction's pid
-/// in both `flaredb.locks` and `flaredb.transactions`, because the first view omits some table locks.
+/// in both `flaredb.locks` and `flaredb.transactions`, because the first view omits some table locks. A transaction
+/// without a session, such as a prepared one, gets 0.
 const LOCK_WAITS: &str = "\
     WITH locks AS MATERIALIZED (SELECT * FROM flaredb.locks), \
-      owners AS MATERIALIZED (SELECT transaction, pid FROM locks UNION SELECT transaction, pid FROM flaredb.transactions) \
+      owners AS MATERIALIZED (SELECT transaction, max(pid) AS pid \
+        FROM (SELECT transaction, pid FROM locks UNION SELECT transaction, pid FROM flaredb.transactions) u GROUP BY transaction) \
     SELECT pid, table_name, left(\"row\", 200) AS key, \
-      ARRAY(SELECT o.pid FROM owners o WHERE o.pid <> w.pid AND o.transaction = ANY (string_to_array(w.waits_for, ', '))) AS blocked_by \
+      ARRAY(SELECT coalesce(o.pid, 0) FROM unnest(string_to_array(w.waits_for, ', ')) t (transaction) \
+        LEFT JOIN owners o USING (transaction) WHERE o.pid IS DISTINCT FROM w.pid) AS blocked_by \
     FROM locks w WHERE NOT granted";
 
 /// The query for statement statistics. It returns `query_id` as text, because JavaScript's numbers have only 53 bits.
@@ -51,19 +64,44 @@ const DATABASES: &str = "\
       xact_commit + xact_rollback AS transactions, tup_inserted + tup_updated + tup_deleted AS writes \
     FROM pg_database d JOIN pg_stat_database s ON s.datid = d.oid WHERE datallowconn ORDER BY d.datname";
 
-/// The query for the tables with their counters. Unlike the load of a region, these belong to one table each. The row
-/// limit cuts off the tables with the fewest rows.
-const TABLES: &str = "\
-    SELECT relid::int8 AS oid, schemaname AS schema, relname AS name, n_live_tup AS rows, \
-      seq_scan + coalesce(idx_scan, 0) AS scans, seq_scan AS full_scans, n_tup_ins + n_tup_upd + n_tup_del AS writes \
-    FROM pg_stat_user_tables ORDER BY n_live_tup DESC, relid";
+/// Returns the condition that `text` contains the URL's parameter `search`, in any case.
+fn matches_search(text: &str, uri: &Uri) -> String {
+    // In hexadecimal, the parameter cannot end its literal, whatever the role's settings are.
+    let search = hex::encode(parameter::<String>(uri, "search").unwrap_or_default());
+    if search.is_empty() {
+        return "true".to_owned();
+    }
+    let folded = |text: &str| format!("lower({text} COLLATE pg_c_utf8)");
+    format!("strpos({}, {}) > 0", folded(text), folded(&format!("convert_from(decode('{search}', 'hex'), 'UTF8')")))
+}
 
-/// The query for the indexes with their counters, in the order of [`TABLES`].
-const INDEXES: &str = "\
-    SELECT s.indexrelid::int8 AS oid, relid::int8 AS table_oid, indexrelname AS name, indisprimary AS is_primary, \
-      idx_scan AS scans \
-    FROM pg_stat_user_indexes s JOIN pg_index i ON i.indexrelid = s.indexrelid \
-    ORDER BY pg_stat_get_live_tuples(relid) DESC, relid, s.indexrelid";
+/// Returns the queries for the tables that the URL's `search` and `order` choose, and for their indexes. Unlike the load
+/// of a region, their counters belong to one table each. The size by which they are chosen is that of the statistics.
+fn tables_and_indexes(uri: &Uri) -> [String; 2] {
+    let order = match parameter::<String>(uri, "order").as_deref() {
+        Some("scans") => "scans DESC",
+        Some("writes") => "writes DESC",
+        Some("name") => "schema, name",
+        _ => "c.relpages DESC, n_live_tup DESC",
+    };
+    let table_matches = matches_search("concat_ws('.', nullif(schemaname::text, 'public'), t.relname)", uri);
+    let index_matches = matches_search("indexrelname::text", uri);
+    let tables = format!(
+        "SELECT relid::int8 AS oid, schemaname AS schema, t.relname AS name, n_live_tup AS rows, \
+           seq_scan + coalesce(idx_scan, 0) AS scans, seq_scan AS full_scans, n_tup_ins + n_tup_upd + n_tup_del AS writes \
+         FROM pg_stat_user_tables t JOIN pg_class c ON c.oid = relid \
+         WHERE {table_matches} OR relid IN (SELECT relid FROM pg_stat_user_indexes WHERE {index_matches}) \
+         ORDER BY {order}, relid"
+    );
+    let indexes = format!(
+        "SELECT s.indexrelid::int8 AS oid, relid::int8 AS table_oid, indexrelname AS name, indisprimary AS is_primary, \
+           idx_scan AS scans \
+         FROM pg_stat_user_indexes s JOIN pg_index i ON i.indexrelid = s.indexrelid \
+           JOIN (SELECT oid, row_number() OVER () AS rank FROM ({tables} LIMIT {ROWS_MAX}) t) l ON l.oid = relid::int8 \
+         ORDER BY rank, s.indexrelid"
+    );
+    [tables, indexes]
+}
 
 /// The query for the resource groups. The row limit cuts off those that use the least CPU time.
 const USAGE: &str = "SELECT * FROM flaredb.usage ORDER BY round(cpu_cores * 10) DESC, cpu_ms DESC";
@@ -110,13 +148,15 @@ fn in_requested_database(mut viewer: LoggedInUser, uri: &Uri) -> Result<LoggedIn
     Ok(viewer)
 }
 
-/// `GET /api/tables?database=NAME`: returns the counters of all databases, and of the tables and indexes of one.
+/// `GET /api/tables?database=NAME&search=TEXT&order=ORDER`: returns the counters of all databases, and of the tables
+/// and indexes of one.
 pub(super) async fn get_tables(State(console): State<Arc<Console>>, viewer: LoggedInUser, uri: Uri) -> Reply {
     let viewer = in_requested_database(viewer, &uri)?;
-    query_lists(&console, &viewer, &[("databases", DATABASES), ("tables", TABLES), ("indexes", INDEXES)]).await
+    let [tables, indexes] = tables_and_indexes(&uri);
+    query_lists(&console, &viewer, &[("databases", DATABASES), ("tables", &tables), ("indexes", &indexes)]).await
 }
 
-/// `GET /api/sizes?database=NAME`: returns the sizes of what [`get_tables`] lists. It is a request of its own, because the
+/// `GET /api/sizes?…`: returns the sizes of what [`get_tables`] lists. It is a request of its own, because the
 /// stores read small tables to measure them.
 pub(super) async fn get_sizes(State(console): State<Arc<Console>>, viewer: LoggedInUser, uri: Uri) -> Reply {
     let viewer = in_requested_database(viewer, &uri)?;
@@ -124,27 +164,24 @@ pub(super) async fn get_sizes(State(console): State<Arc<Console>>, viewer: Logge
         format!("SELECT oid, {function}(oid::oid) AS bytes FROM ({query} LIMIT {ROWS_MAX}) l")
     };
     let databases = measure("pg_database_size", DATABASES);
-    let tables = measure("pg_table_size", TABLES);
-    let indexes = measure("pg_table_size", INDEXES);
+    let [tables, indexes] = tables_and_indexes(&uri).map(|query| measure("pg_table_size", &query));
     let queries = [("databases", databases.as_str()), ("tables", tables.as_str()), ("indexes", indexes.as_str())];
     query_lists(&console, &viewer, &queries).await
 }
 
 /// `GET /api/sessions`: returns the SQL sessions and their lock waits.
 pub(super) async fn get_sessions(State(console): State<Arc<Console>>, viewer: LoggedInUser) -> Reply {
-    query_lists(&console, &viewer, &[("sessions", SESSIONS), ("waits", LOCK_WAITS)]).await
+    query_lists(&console, &viewer, &[("sessions", &sessions()), ("waits", LOCK_WAITS)]).await
 }
 
-/// `GET /api/statements?search=TEXT`: returns the statistics of the statements whose text, role or database contains
-/// `TEXT` in any case, sorted by total time.
+/// `GET /api/statements?search=TEXT&order=COLUMN`: returns the statistics of the top statements whose text, role or
+/// database contains `TEXT`.
 pub(super) async fn get_statements(State(console): State<Arc<Console>>, viewer: LoggedInUser, uri: Uri) -> Reply {
-    // In hexadecimal, the text cannot end its literal, whatever the role's settings are.
-    let search = hex::encode(parameter::<String>(&uri, "search").unwrap_or_default());
-    let query = format!(
-        "SELECT * FROM ({STATEMENTS}) s \
-         WHERE strpos(lower(concat_ws(' ', query, role, datname)), lower(convert_from(decode('{search}', 'hex'), 'UTF8'))) > 0 \
-         ORDER BY total_ms DESC"
-    );
+    let wanted = parameter::<String>(&uri, "order").unwrap_or_default();
+    let order = ["mean_ms", "calls", "rows"].into_iter().find(|column| *column == wanted).unwrap_or("total_ms");
+    let matches = matches_search("concat_ws(' ', query, role, datname)", &uri);
+    let top = format!("SELECT * FROM ({STATEMENTS}) s WHERE {matches} ORDER BY {order} DESC LIMIT {STATEMENTS_MAX}");
+    let query = format!("SELECT * FROM ({top}) t ORDER BY {order} DESC");
     query_lists(&console, &viewer, &[("statements", query.as_str())]).await
 }
 

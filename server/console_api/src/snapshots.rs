@@ -31,6 +31,15 @@ pub(super) struct ClusterSnapshotState {
     pub events: EventLog,
     pub heat_map: HeatMap,
     last_attempt: Option<Instant>,
+    /// When `latest` was fetched.
+    last_success: Option<Instant>,
+}
+
+impl ClusterSnapshotState {
+    /// Returns the age of the latest snapshot in ms, if there has been one.
+    pub fn age_ms(&self) -> Option<u64> {
+        self.last_success.map(|time| SystemClock.now().since(time).as_millis() as u64)
+    }
 }
 
 /// Locks and returns the cluster snapshot state. First fetches a new snapshot from PD if the latest one is too old.
@@ -60,7 +69,9 @@ async fn refresh_if_stale(console: &Console, age_max_ms: fn(&Snapshot) -> u64) -
 
     match fetch_snapshot(console).await {
         Ok((snapshot, _)) if snapshot.is_incomplete(&state.latest) => state.error = None,
-        Ok((snapshot, operators)) => {
+        Ok((mut snapshot, operators)) => {
+            snapshot.follow(&state.latest);
+            state.last_success = Some(SystemClock.now());
             state.events.record(&snapshot, &operators);
             state.heat_map.record(&snapshot);
             state.latest = Arc::new(snapshot);

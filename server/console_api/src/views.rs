@@ -41,6 +41,7 @@ struct ClusterReply<'a> {
     events: Option<&'a VecDeque<Event>>,
     error: Option<&'a str>,
     refresh_ms: u64,
+    age_ms: Option<u64>,
 }
 
 /// `GET /api/cluster?known=AT_MS`: returns the stores, regions and events. They are omitted if `known` is the time of
@@ -53,6 +54,7 @@ pub(super) async fn get_cluster(State(console): State<Arc<Console>>, _: LoggedIn
         events: is_new.then(|| state.events.events()),
         error: state.error.as_deref(),
         refresh_ms: state.latest.refresh_ms(),
+        age_ms: state.age_ms(),
     })
 }
 
@@ -79,6 +81,15 @@ pub(super) async fn get_region(State(console): State<Arc<Console>>, viewer: Logg
         "pinned": region.held_ms == Some(u64::MAX),
         "held_ms": region.held_ms,
     }))
+}
+
+/// `GET /api/find-region?search=TEXT`: returns the id of the region with this id or this table.
+pub(super) async fn find_region(State(console): State<Arc<Console>>, viewer: LoggedInUser, uri: Uri) -> Reply {
+    let snapshot = snapshots::lock_current(&console).await.latest.clone();
+    let tables = console.table_names.get(viewer.sql_node.gateway()).await;
+    let region = snapshot.find_region(&parameter::<String>(&uri, "search").unwrap_or_default(), &tables);
+    let region = region.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "No region or table matches."))?;
+    json(&json!({ "id": region.id }))
 }
 
 /// Formats a region boundary as `flaredb.regions` shows it, or in hexadecimal if the key belongs to no table of the
@@ -139,12 +150,20 @@ pub(super) async fn get_problems(State(console): State<Arc<Console>>, viewer: Lo
         None => Err("this node is cut off from PD".to_owned()),
     };
     // Where SQL does not answer, that is already a finding.
-    let replication =
-        if activity.is_ok() { replication_status::fetch(viewer.sql_node.gateway()).await.ok() } else { None };
+    let replication = match activity {
+        Ok(_) => replication_status::fetch(viewer.sql_node.gateway()).await,
+        Err(_) => Ok(Default::default()),
+    };
 
     let state = snapshots::lock_current(&console).await;
     let mut findings = attention::findings(&state.latest, &console.history.lock(), activity);
-    findings.extend(replication.unwrap_or_default().findings());
+    match replication {
+        Ok(status) => findings.extend(status.findings()),
+        Err(error) => {
+            let text = format!("Slots, subscriptions and backups cannot be read: {}", error.message);
+            findings.push(Finding { severity: Severity::Warning, text, page: "replication" });
+        }
+    }
     if state.error.is_some() {
         let text = "This node cannot reach PD: the cluster may have lost its quorum".to_owned();
         findings.insert(0, Finding { severity: Severity::Critical, text, page: "stores" });

@@ -34,6 +34,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The shortest time for which the other tables are followed before a failed first copy is tried again.
 const COPY_RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// How long a stream must last after a failure, before its silence means that nothing is left to apply.
+const RECOVERY_TIME: Duration = Duration::from_secs(3);
 
 /// An error that ends a worker or a table's first copy, with what the worker was doing.
 pub(crate) struct WorkerError {
@@ -147,6 +149,7 @@ impl Worker {
         self.tables = states.into_iter().map(|state| (state.table, state)).collect();
         self.activity = Activity { pid: self.session.backend().pid, copied_table: 0, sent_us: 0, ..earlier.activity };
         self.activity.position = start.0;
+        let failed_at = earlier.failure.map(|failure| failure.lsn);
 
         origin.check_timeline(self.session.gateway().client()).await?;
         let mut publisher = self.connect().await?;
@@ -165,18 +168,21 @@ impl Worker {
         interruptible(&self.cancel, publisher.start_stream(&slot, start, &self.parameters)).await?;
         self.activity.sender_pid = sender_pid;
         self.report(|_| {}).await?;
-        self.apply_stream(&mut publisher, Stream::new(start), Watchdog::new(reply_limit), retry_at).await
+        self.apply_stream(&mut publisher, Stream::new(start), Watchdog::new(reply_limit), failed_at, retry_at).await
     }
 
-    /// Applies the stream until `retry_at`, the time to try a failed copy again.
+    /// Applies the stream until `retry_at`, the time to try a failed copy again. `failed_at` is the position of the
+    /// transaction at which the last stream has failed, or 0 if it has failed otherwise.
     async fn apply_stream(
         &mut self,
         publisher: &mut Publisher,
         mut stream: Stream,
         mut watchdog: Watchdog,
+        failed_at: Option<u64>,
         retry_at: Option<Instant>,
     ) -> Result<(), WorkerError> {
-        let mut last_reply = self.now();
+        let began = self.now();
+        let mut last_reply = began;
         self.last_report = (last_reply, 0);
 
         while stream.is_in_transaction() || retry_at.is_none_or(|time| self.now() < time) {
@@ -191,7 +197,10 @@ impl Worker {
             // The transactions that have arrived before an error are applied, so that the next stream starts at it.
             self.apply(&transactions).await?;
             received?;
-            self.measure_lag(transactions.last(), !is_silent && !stream.is_in_transaction());
+            // Each stream begins with a keepalive, also one that is about to fail again.
+            let has_recovered =
+                failed_at.is_none_or(|lsn| stream.position.0 > lsn && self.now().since(began) > RECOVERY_TIME);
+            self.measure_lag(transactions.last(), !is_silent && !stream.is_in_transaction() && has_recovered);
 
             let now = self.now();
             if watchdog.is_publisher_lost(now, publisher.connection.received_bytes()) {

@@ -84,3 +84,24 @@ async fn subscribed_cron_jobs_rest_until_the_subscription_is_dropped() {
     rows(&target, "DROP SUBSCRIPTION s").await;
     wait_for(&target, "EXISTS (TABLE cron.job_run_details)", READY_LIMIT).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_lag_of_a_stuck_subscription_outlasts_its_retries() {
+    let publisher = Cluster::start_ready(1).await;
+    let subscriber = Cluster::start_ready(1).await;
+    let source = publisher.nodes()[0].connect().await.unwrap();
+    let target = subscriber.nodes()[0].connect().await.unwrap();
+    rows(&source, "CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t").await;
+    rows(&target, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (2)").await;
+
+    let connection = publisher.nodes()[0].connection();
+    rows(&target, &format!("CREATE SUBSCRIPTION s CONNECTION '{connection}' PUBLICATION p")).await;
+    rows(&source, "INSERT INTO t VALUES (1)").await;
+    wait_for(&target, "SELECT count(*) = 2 AND (SELECT lag_ms >= 0 FROM flaredb.subscriptions) FROM t", READY_LIMIT)
+        .await;
+
+    rows(&source, "INSERT INTO t VALUES (2)").await;
+    wait_for(&target, "SELECT lag_ms > 15000 FROM flaredb.subscriptions", READY_LIMIT).await;
+    rows(&target, "DELETE FROM t WHERE id = 2").await;
+    wait_for(&target, "SELECT lag_ms < 5000 FROM flaredb.subscriptions", READY_LIMIT).await;
+}

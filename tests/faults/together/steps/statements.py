@@ -130,7 +130,15 @@ def flash_back(turn):
     turn.sql.run(f"DROP TABLE {name}")
 
 
-@step("ctl job list", "ctl job pause", "ctl job resume", "ctl job cancel", "flaredb.pause_job()", "flaredb.resume_job()", since=9)
+@step(
+    "ctl job list",
+    "ctl job pause",
+    "ctl job resume",
+    "ctl job cancel",
+    "flaredb.pause_job()",
+    "flaredb.resume_job()",
+    since=9,
+)
 def steer_job(turn):
     name = turn.site.fresh("slow")
     options = "ttl_expiration_expression = 'e', ttl_job_interval = '1s', ttl_delete_rate_limit = 1"

@@ -115,11 +115,7 @@ def blocked_statement(console, nodes, sql):
     sql.execute("INSERT INTO accounts VALUES (7, 0)")
     sql.execute("BEGIN")
     sql.execute("UPDATE accounts SET balance = 1 WHERE id = 7")
-    waiter = connect(nodes[0])
-    waiter.execute(f"SET statement_timeout = '{3 * DEADLINE_SECONDS}s'")
-    blocked = concurrent.futures.ThreadPoolExecutor().submit(
-        waiter.execute, "UPDATE accounts SET balance = 2 WHERE id = 7"
-    )
+    blocked = in_background(nodes[0], "UPDATE accounts SET balance = 2 WHERE id = 7")
 
     console.log_in()
     console.click("1 statement is blocked for over 5 s")
@@ -132,6 +128,101 @@ def blocked_statement(console, nodes, sql):
     assert isinstance(error, psycopg.errors.QueryCanceled) and "user request" in str(error), error
     console.expect("#waits", "No session waits")
     sql.execute("COMMIT")
+
+
+def frozen_node(console, nodes, _sql):
+    console.log_in()
+    console.until("the findings are up to date", lambda: console.text("#attention") and not console.text(".banner"))
+    os.kill(nodes[0]["pid"], signal.SIGSTOP)
+    try:
+        console.expect(".banner", "is overdue. What you see is")
+        assert not console.driver.find_elements(By.CSS_SELECTOR, ".finding.good, .content:not(.stale)")
+    finally:
+        os.kill(nodes[0]["pid"], signal.SIGCONT)
+    console.until("the page is up to date again", lambda: not console.driver.find_elements(By.CLASS_NAME, "stale"))
+
+
+def lost_quorum(console, nodes, _sql):
+    console.log_in()
+    console.expect(".figures", "3 of 3")
+    for node in nodes[1:]:
+        os.kill(node["pid"], signal.SIGKILL)
+    console.expect("#attention", "quorum")
+    console.expect(".banner", "What you see is")
+    assert not console.driver.find_elements(By.CSS_SELECTOR, ".finding.good, .content:not(.stale)")
+
+
+def in_background(node, statement):
+    session = connect(node)
+    session.execute(f"SET statement_timeout = '{3 * DEADLINE_SECONDS}s'")
+    return concurrent.futures.ThreadPoolExecutor().submit(session.execute, statement)
+
+
+def prepared_holder(console, nodes, sql):
+    sql.execute("CREATE TABLE accounts (id int PRIMARY KEY, balance int)")
+    sql.execute("INSERT INTO accounts VALUES (7, 0)")
+    for statement in ("BEGIN", "UPDATE accounts SET balance = 1", "PREPARE TRANSACTION 'forgotten'"):
+        sql.execute(statement)
+    waiters = [in_background(nodes[0], "UPDATE accounts SET balance = 2 WHERE id = 7") for _ in range(2)]
+
+    console.log_in()
+    console.click("Sessions")
+    console.expect("#waits", "A prepared or an ended transaction holds the lock")
+    console.until("both wait", lambda: len(console.driver.find_elements(By.CSS_SELECTOR, ".wait.blocked")) == 2)
+    sql.execute("ROLLBACK PREPARED 'forgotten'")
+    concurrent.futures.wait(waiters)
+
+
+def late_cancel(console, nodes, sql):
+    session = connect(nodes[0])
+    runner = concurrent.futures.ThreadPoolExecutor(1)
+    sql.execute("SELECT pg_advisory_lock(1), pg_advisory_lock(2)")
+    first, second = (runner.submit(session.execute, f"SELECT pg_advisory_lock({n})") for n in (1, 2))
+    try:
+        console.log_in()
+        console.click("Sessions")
+        console.click("Cancel", "//*[@id='sessions']")
+        console.expect("dialog", "pg_advisory_lock(1)")
+        sql.execute("SELECT pg_advisory_unlock(1)")
+        first.result(DEADLINE_SECONDS)
+        console.expect(".wait.blocked", "pg_advisory_lock(2)")
+        console.click("Cancel statement", "//dialog")
+        console.expect("#toasts", "That statement has ended")
+    finally:
+        sql.execute("SELECT pg_advisory_unlock_all()")
+    second.result(DEADLINE_SECONDS)
+
+
+def long_lists(console, _nodes, sql):
+    sql.execute("CREATE EXTENSION pg_stat_statements")
+    for n in range(60):
+        sql.execute(f"SELECT pg_sleep(0.1) AS slow_{n}")
+    for _ in range(3):
+        sql.execute("SELECT 1 AS frequent")
+    sql.execute('CREATE TABLE "Äpfel" (id int PRIMARY KEY)')
+    sql.execute("CREATE TABLE pears (id int PRIMARY KEY, n int CONSTRAINT by_number UNIQUE)")
+
+    console.log_in()
+    console.click("Statements")
+    console.click("Calls")
+    console.expect("#statements tbody tr", "frequent")
+
+    console.click("Tables")
+    console.expect("#tables", "pears")
+    search = console.driver.find_element(By.CSS_SELECTOR, "input[type=search]")
+    for text, shown, hidden in (("äpfel", "Äpfel", "pears"), ("BY_NUM", "pears", "Äpfel")):
+        search.clear()
+        search.send_keys(text)
+        console.until(text, lambda: shown in console.text("#tables") and hidden not in console.text("#tables"))
+
+    console.click("Regions")
+    console.expect(".columns", "Region")
+    search = console.driver.find_element(By.CSS_SELECTOR, "input[type=search]")
+    search.send_keys("plums\n")
+    console.expect("#toasts", "No region or table matches")
+    search.clear()
+    search.send_keys("äpfel\n")
+    console.expect("#region", "Äpfel")
 
 
 def refusals(console, _nodes, sql):
@@ -279,8 +370,8 @@ def large_map(console, _nodes, _sql):
     console.expect(".tools", "of 10,000 regions")
     console.click("Show all")
     console.expect(".tools", "drag to zoom")
-    console.driver.find_element(By.CSS_SELECTOR, "input[type=search]").send_keys("table_13\n")
-    console.until("the table's first region is chosen", lambda: console.driver.current_url.endswith("#regions/6501"))
+    console.driver.execute_script("location.hash = 'regions/6501'")
+    console.expect("#region", "Region 6501")
 
 
 def main():

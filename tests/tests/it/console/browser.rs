@@ -50,3 +50,28 @@ async fn the_map_stays_usable_with_ten_thousand_regions() {
 async fn tables_opens_with_rates_and_with_the_size_of_the_overview() {
     run_scenario("first_figures", 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_frozen_node_is_not_shown_as_good() {
+    run_scenario("frozen_node", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_quorum_is_named_and_old_figures_look_old() {
+    run_scenario("lost_quorum", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sessions_that_wait_for_a_prepared_transaction_are_shown() {
+    run_scenario("prepared_holder", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cancel_that_comes_late_spares_the_next_statement() {
+    run_scenario("late_cancel", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_node_sorts_and_searches_lists() {
+    run_scenario("long_lists", 1).await;
+}

@@ -9,15 +9,19 @@ use tests::{
 
 use super::client::{Client, request};
 
-const READS: [&str; 13] = [
+const READS: [&str; 17] = [
     "/api/session",
     "/api/cluster",
     "/api/region?id=1",
+    "/api/find-region?search=1",
     "/api/heat_map",
     "/api/charts?names=throughput,latency,errors,sessions,cpu,memory,disk_writes,disk_space",
     "/api/attention",
     "/api/tables",
+    "/api/tables?order=scans&search=t",
+    "/api/tables?order=name",
     "/api/sizes",
+    "/api/sizes?order=writes&search=t",
     "/api/sessions",
     "/api/statements",
     "/api/usage",
@@ -105,7 +109,7 @@ async fn logins_follow_the_roles_and_the_login_rules() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn monitors_read_and_only_superusers_change_the_cluster() {
-    let (_cluster, address, sql) = with_roles().await;
+    let (cluster, address, sql) = with_roles().await;
     let watcher = Client::log_in(&address, "watcher", "w").unwrap();
     let admin = Client::log_in(&address, "postgres", "p").unwrap();
 
@@ -115,9 +119,18 @@ async fn monitors_read_and_only_superusers_change_the_cluster() {
     }
     assert!(!watcher.get("/api/attention").body.to_string().contains("cannot be read"));
 
-    let pid: i32 = rows(&sql, "SELECT pg_backend_pid()").await.parse().unwrap();
+    let sleeper = tests::cluster::connect(&format!("{} password=p", cluster.nodes()[0].connection())).await.unwrap();
+    tokio::spawn(async move { sleeper.batch_execute("SELECT pg_sleep(600)").await });
+    let session = wait::until("the statement runs", READY_LIMIT, || async {
+        let sessions = watcher.get("/api/sessions").body["sessions"].take();
+        let running = sessions.as_array().into_iter().flatten().find(|it| it["query"] == "SELECT pg_sleep(600)");
+        running.cloned().ok_or_else(|| anyhow::anyhow!("{sessions}"))
+    })
+    .await;
     for action in ["cancel", "terminate", "drain", "undrain", "split", "move", "transfer_leader"] {
-        let body = json!({ "action": action, "pid": pid, "store": 1, "region": 2, "from": 1, "to": 2 });
+        let started_us = &session[if action == "cancel" { "statement_us" } else { "session_us" }];
+        let mut body = json!({ "action": action, "store": 1, "region": 2, "from": 1, "to": 2 });
+        (body["pid"], body["started_us"]) = (session["pid"].clone(), started_us.clone());
         assert_eq!(watcher.post("/api/action", &body).status, 403, "{action}");
     }
 
