@@ -10,7 +10,7 @@ version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' "$re
   # Debian sorts 1.0~rc1 before 1.0, as Cargo does with 1.0-rc1.
   deb_version=${version/-/\~}
   chart_file=flaredb-$version-helm.tgz
-  # The user and group of the image. The Helm chart has the same number.
+  # The user and group of the image. The Helm chart and the operator have the same number.
   image_user=65532
 }
 

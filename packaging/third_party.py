@@ -16,7 +16,8 @@ from typing import Any
 from urllib.parse import quote
 
 REPOSITORY = Path(__file__).resolve().parent.parent
-BINARY_CRATE = "cli"
+DATABASE = (REPOSITORY, "cli")
+OPERATOR = (REPOSITORY / "kubernetes", "flaredb-operator")
 LICENCE_FILE = re.compile(r"licen[cs]e|unlicense|copying|copyright|notice", re.IGNORECASE)
 C_COMPILERS = {"cc", "cmake", "cxx-build"}
 
@@ -92,16 +93,17 @@ class Component:
         return f"{self.name} {self.version}" if self.version else self.name
 
 
-def run(*command: str) -> str:
-    outcome = subprocess.run(command, cwd=REPOSITORY, stdout=subprocess.PIPE, text=True)
+def run(*command: str, folder: Path = REPOSITORY) -> str:
+    outcome = subprocess.run(command, cwd=folder, stdout=subprocess.PIPE, text=True)
     if outcome.returncode != 0:
         sys.exit(f"the third-party code cannot be listed: `{' '.join(command)}` has failed")
     return outcome.stdout
 
 
-def dependency_graph() -> dict[str, set[str]]:
+def dependency_graph(workspace: Path) -> dict[str, set[str]]:
     """Returns what each crate links, by "NAME vVERSION", with the features of a release build."""
-    tree = run("cargo", "tree", "--locked", "--workspace", "--edges=normal,no-proc-macro", "--prefix=depth")
+    flags = ["--locked", "--workspace", "--edges=normal,no-proc-macro", "--prefix=depth"]
+    tree = run("cargo", "tree", *flags, folder=workspace)
     graph: dict[str, set[str]] = {}
     ancestors: list[str] = []
     for depth, crate in re.findall(r"^(\d+)(\S+ v\S+)", tree, re.MULTILINE):
@@ -198,21 +200,21 @@ def standard_library() -> Component:
     return Component(name, version, licence, f"pkg:generic/rust@{version}", "https://github.com/rust-lang/rust", texts)
 
 
-def find_components() -> tuple[Component, list[Component]]:
-    """Returns FlareDB, and the third-party code in its binary."""
-    host = run("rustc", "--print=host-tuple").strip()
-    metadata = json.loads(run("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={host}"))
+def find_components(workspace: Path, binary_crate: str) -> tuple[Component, list[Component]]:
+    """Returns FlareDB, and the third-party code in one of its programs."""
+    flags = ["--locked", "--format-version=1", f"--filter-platform={run('rustc', '--print=host-tuple').strip()}"]
+    metadata = json.loads(run("cargo", "metadata", *flags, folder=workspace))
     packages = {f"{package['name']} v{package['version']}": package for package in metadata["packages"]}
-    lock = tomllib.loads(read_text(REPOSITORY / "Cargo.lock"))
+    lock = tomllib.loads(read_text(workspace / "Cargo.lock"))
     checksums = {f"{entry['name']} v{entry['version']}": entry.get("checksum", "") for entry in lock["package"]}
 
-    root = next(crate for crate, package in packages.items() if package["name"] == BINARY_CRATE)
+    root = next(crate for crate, package in packages.items() if package["name"] == binary_crate)
     version = packages[root]["version"]
     flaredb = Component("flaredb", version, "Apache-2.0", f"pkg:generic/flaredb@{version}", None, [])
     components = [standard_library()]
     flaredb.dependencies.add(components[0].purl)
 
-    graph = dependency_graph()
+    graph = dependency_graph(workspace)
     for crate in reachable(graph, root):
         package = packages[crate]
         dependencies = {crate_purl(packages[other]) for other in graph[crate] if packages[other]["source"]}
@@ -227,7 +229,15 @@ def find_components() -> tuple[Component, list[Component]]:
             component.dependencies.add(library.purl)
             components.append(library)
 
-    return flaredb, sorted(components, key=lambda component: (component.name.lower(), component.purl))
+    return flaredb, components
+
+
+def united(components: list[Component]) -> list[Component]:
+    """Lists each component once, by name."""
+    by_purl: dict[str, Component] = {}
+    for component in components:
+        by_purl.setdefault(component.purl, component).dependencies |= component.dependencies
+    return sorted(by_purl.values(), key=lambda component: (component.name.lower(), component.purl))
 
 
 def licence_list(flaredb: Component, components: list[Component]) -> str:
@@ -285,9 +295,17 @@ def bill_of_materials(flaredb: Component, components: list[Component]) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path, help="gets THIRD-PARTY-LICENSES and flaredb.cdx.json")
-    folder = parser.parse_args().folder
+    parser.add_argument("--operator", action="store_true", help="also list the code in flaredb-operator")
+    options = parser.parse_args()
+    folder = options.folder
 
-    flaredb, components = find_components()
+    flaredb, components = find_components(*DATABASE)
+    if options.operator:
+        operator, more = find_components(*OPERATOR)
+        flaredb.dependencies |= operator.dependencies
+        components += more
+    components = united(components)
+
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "THIRD-PARTY-LICENSES").write_text(licence_list(flaredb, components), encoding="utf-8")
     (folder / "flaredb.cdx.json").write_text(bill_of_materials(flaredb, components), encoding="utf-8")

@@ -1,19 +1,35 @@
+# The image of a release has both the database and the operator.
 image:
-  # Required: where you have pushed the image of the release.
+  # Required: where the image is.
   repository: ""
   # The default is the chart's appVersion.
   tag: ""
+  # Finalizes the upgrade once all nodes run this tag. That cannot be undone.
+  finalizedTag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The number of nodes. Before you lower it, run `flaredb ctl store remove` for the pods with the highest numbers.
+operator:
+  # A namespace has one operator. Turn this off in its further releases.
+  enabled: true
+  # The default is the repository above with the chart's appVersion, whatever the cluster's tag is.
+  image: ""
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+  nodeSelector: {}
+  tolerations: []
+
+cluster:
+  # Whether the release has a cluster. tls.secretName and insecure also ask for one.
+  enabled: false
+
+# All below are the fields of that cluster, which `kubectl explain flarecluster.spec` describes. These can be added:
+# superuser, encryption, backup, restoreFrom, proxy, networkPolicy, podMonitorLabels and serviceAccountName.
 replicas: 3
-# The first pods, which found the cluster and are every node's --join list. Never change this after the installation.
 founders: 3
 
-# Set either tls.secretName or insecure.
 tls:
-  # A Secret with the CA's certificate and one node certificate for all pods. docs/start/install.md lists the names it needs.
+  # A Secret with the CA's certificate and one certificate for all nodes. Without it, the operator issues certificates.
   secretName: ""
   # The keys of the three files in that Secret.
   caKey: ca.crt
@@ -26,21 +42,17 @@ resources:
   requests:
     cpu: "2"
   limits:
-    # Required, as a whole number of Mi or Gi. Kubernetes also takes it as the request.
+    # Required. Kubernetes also takes it as the request.
     memory: 4Gi
-# The share of the memory limit that becomes --memory. The rest is a reserve for short peaks.
 memoryPercent: 80
 
 storage:
   size: 50Gi
-  # The default is the cluster's default class.
   className: ""
 
 # "required" never puts two nodes on one machine. "preferred" allows it, and that machine's loss can then cost a quorum.
 antiAffinity: required
-
-# How long a pod may take to stop. It first waits until no quorum needs it, and lets its clients leave. Raise this with
-# the flags --stop-… in extraArgs, whose defaults take at most 190 s.
+# Raise this with the flags --stop-… in extraArgs, whose defaults take at most 190 s.
 terminationGracePeriodSeconds: 210
 
 service:

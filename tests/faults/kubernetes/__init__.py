@@ -1,0 +1,1 @@
+"""The fault test `kubernetes`. `__main__` describes it."""
