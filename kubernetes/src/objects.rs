@@ -39,7 +39,7 @@ pub fn forced_apply() -> PatchParams {
 /// Returns the text under `key` in a Secret.
 pub fn value_of(secret: &Secret, key: &str) -> anyhow::Result<String> {
     let value = secret.data.as_ref().and_then(|data| data.get(key)).filter(|value| !value.0.is_empty());
-    let value = value.with_context(|| format!("the Secret {} has no key {key}", secret.name_any()))?;
+    let value = value.with_context(|| format!("the Secret {} has no value under the key {key}", secret.name_any()))?;
     String::from_utf8(value.0.clone()).with_context(|| format!("{key} of the Secret {}", secret.name_any()))
 }
 

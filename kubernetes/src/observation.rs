@@ -99,7 +99,10 @@ impl Observation {
             }
             Err(status) => return Ok(silent(admin::describe(&status))),
         };
-        let stores = Stores { ids: store_ids(cluster, &state), removal: removal.map(|operation| operation.progress) };
+        let ids = store_ids(cluster, &state);
+        let is_emptied = |id: u64| state.stores.iter().any(|it| it.id == id && it.draining && it.replica_count == 0);
+        let emptied = ids.iter().filter(|(_, id)| is_emptied(**id)).map(|(ordinal, _)| *ordinal).collect();
+        let stores = Stores { ids, emptied, removal: removal.map(|operation| operation.progress) };
         self.admin = Some((client, state));
         Ok(Database::Seen(stores))
     }
@@ -152,7 +155,7 @@ fn pod_state(pod: &Pod, revision: Option<&String>, now_s: i64) -> plan::Pod {
 
 /// Returns the last line of a program's `log` that tells of an error.
 fn last_error(log: &str) -> Option<&str> {
-    log.lines().rfind(|line| line.to_lowercase().contains("error"))
+    log.lines().rfind(|line| line.starts_with("flaredb:") || line.to_lowercase().contains("error"))
 }
 
 /// Returns what Kubernetes knows about why a pod does not serve.

@@ -1,5 +1,7 @@
 //! The resource `FlareCluster`. The API server refuses what its schema and rules forbid; `validation` has the rest.
 
+#![expect(clippy::duplicated_attributes, reason = "two columns have the same type")]
+
 use std::collections::BTreeMap;
 
 use k8s_openapi::{
@@ -27,7 +29,8 @@ use serde::{Deserialize, Serialize};
 ))]
 #[kube(validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$')")
     .message("the name must begin with a letter, and have at most 52 small letters, digits and hyphens"))]
-#[x_kube(validation = Rule::new("self.replicas >= self.founders").message("replicas must be at least founders"))]
+#[x_kube(validation = Rule::new("self.replicas >= self.founders")
+    .message("replicas must be at least founders, whose default is 3"))]
 #[x_kube(validation = Rule::new("self.replicas >= 3 || self.replicas >= oldSelf.replicas")
     .message("a cluster cannot shrink to fewer than three nodes"))]
 #[x_kube(validation = Rule::new("self.founders == oldSelf.founders").message("founders cannot change"))]

@@ -9,7 +9,10 @@
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// The number of stores that hold a region by default.
 pub const LEAST_STORES: u32 = 3;
@@ -77,6 +80,8 @@ pub enum Database {
 pub struct Stores {
     /// The newest store at each pod's address that is not removed.
     pub ids: BTreeMap<u32, u64>,
+    /// The pods whose draining stores are empty. A node that is being removed then begins to stop, whatever follows.
+    pub emptied: BTreeSet<u32>,
     /// The progress of a removal that is under way.
     pub removal: Option<String>,
 }
@@ -200,8 +205,9 @@ impl Plan<'_> {
 
     /// Begins or follows the removal of the next store that has to go.
     fn leave(&self, stores: &Stores) -> Option<Step> {
-        let is_wanted_again =
-            |(ordinal, claim): &(u32, &Claim)| claim.mark == Some(Mark::Leave) && *ordinal < self.target;
+        let is_wanted_again = |(ordinal, claim): &(u32, &Claim)| {
+            claim.mark == Some(Mark::Leave) && *ordinal < self.target && !stores.emptied.contains(ordinal)
+        };
         if let Some((ordinal, _)) = self.marked().find(is_wanted_again) {
             return Some(Step::KeepStore(ordinal, *stores.ids.get(&ordinal)?));
         }

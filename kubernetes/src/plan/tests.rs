@@ -1,7 +1,5 @@
 //! Runs the plan against a model of Kubernetes and PD, in which users, crashes and controllers act at random.
 
-use std::collections::BTreeSet;
-
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
@@ -170,6 +168,17 @@ fn a_shrink_removes_the_store_then_the_pod_then_the_claim() {
     let store = world.stores.ids[&3];
     let steps = vec![Step::MarkClaim(3), Step::RemoveStore(3, store), Step::Resize(3), Step::DeleteClaim(3)];
     assert_eq!(world.settle(3), Ok((steps, Step::Rest)));
+}
+
+#[test]
+fn a_shrink_is_taken_back_only_until_its_store_is_empty() {
+    let mut world = World::new(4);
+    (world.claim(3).mark, world.draining) = (Some(Mark::Leave), Some(3));
+    assert_eq!(world.plan(4), Step::KeepStore(3, world.stores.ids[&3]));
+
+    world.stores.emptied.insert(3);
+    let (steps, last) = world.settle(4).unwrap();
+    assert_eq!((steps, last), (vec![Step::DeleteClaim(3), Step::DeletePod(3)], Step::Rest));
 }
 
 #[test]

@@ -135,7 +135,9 @@ impl Round<'_> {
             return Ok(Outcome::Settled);
         }
 
-        let verifier = scram::verifier(&value_of(&secret, "password")?, &random_bytes()?);
+        // A Secret that was made from a file has that file's last line break.
+        let password = value_of(&secret, "password")?;
+        let verifier = scram::verifier(password.trim_end_matches(['\r', '\n']), &random_bytes()?);
         client
             .set_password(api::SetPasswordRequest { role: "postgres".to_owned(), verifier })
             .await
