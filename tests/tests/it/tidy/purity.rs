@@ -95,6 +95,10 @@ const PURE: &[&str] = &[
     "sql/gateway/src/resources/fair_shares.rs",
     "sql/gateway/src/resources/limits.rs",
     "server/console/src/",
+    "kubernetes/src/manifests/",
+    "kubernetes/src/plan/mod.rs",
+    "kubernetes/src/status.rs",
+    "kubernetes/src/validation.rs",
     "server/backup/src/format.rs",
     "server/backup/src/timeline.rs",
     "server/backup/src/cluster/live_keys.rs",
@@ -165,7 +169,7 @@ const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
     ("thread_rng", &[], "take a seed"),
     (
         "tokio::time::sleep",
-        &["server/", "kv/src/local/", "tests/sim/src/runtime/", "bench/"],
+        &["server/", "kv/src/local/", "tests/sim/src/runtime/", "bench/", "kubernetes/src/topology.rs"],
         "sleep through kv::Clock",
     ),
     (
@@ -192,6 +196,8 @@ const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
             "tests/",
             "bench/",
             "proto/build.rs",
+            "kubernetes/src/main.rs",
+            "kubernetes/src/topology.rs",
         ],
         "files belong to engines and server",
     ),
