@@ -79,7 +79,7 @@ class HotCounter:
         return f"UPDATE {table} SET n = n + 1 WHERE id = 1;\nSELECT n FROM {table} WHERE id = 1;\nSELECT sum(n) FROM {table}"
 
 
-KINDS = {
+KINDS: dict[str, JobQueue | HotCounter] = {
     "delete": JobQueue(),
     "partial-index": JobQueue("(id) WHERE state = 'new'"),
     "index": JobQueue("(state, id)"),

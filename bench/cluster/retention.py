@@ -14,6 +14,7 @@ from tests.harness import pgbench
 from tests.harness.report import Report
 from tests.harness.servers import FlareDB
 from tests.harness.systems import flaredb
+from tests.harness.tpcc import load as load_tpcc
 
 KINDS = [*job_queue.KINDS, "tpcc"]
 # The former default is a sixth of today's.
@@ -61,7 +62,7 @@ def tpcc_rates(options: argparse.Namespace) -> list[float]:
 
     with clusters(options, "tpcc", 3) as started:
         for system in started:
-            tpcc.load(system, options.warehouses, options, options.split)
+            load_tpcc(system, options.warehouses, options, options.split)
         return compare(started, rate, options)
 
 

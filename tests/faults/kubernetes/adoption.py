@@ -70,6 +70,11 @@ def identities(kubelet, name):
     return {it["metadata"]["uid"] for it in kubelet.volumes.claims.all() + services}
 
 
+def runs_everywhere(cluster, image):
+    pods = [pod for name, pod in cluster.kubelet.serving().items() if name in cluster.serving()]
+    return [pod.main["image"] for pod in pods if pod.ready_since[0]] == [image] * 3
+
+
 def run(kubelet, journal, report, options):
     cluster = Cluster(kubelet, journal, f"{RELEASE}-flaredb")
     journal.begin("the chart of 0.2")
@@ -89,6 +94,15 @@ def run(kubelet, journal, report, options):
     report.at_least("the fewest nodes that have served", min(serving), 2, "")
     report.holds("the claims and the Services are the same", identities(kubelet, cluster.name) == before)
     report.holds("the cluster has all its rows", cluster.query(DIGEST) == rows, str(rows))
+
+    journal.begin("back to 0.2, and forward again")
+    upgrade("--set=image.tag=0.2")
+    wait_for(
+        "three ready nodes of 0.2", STEP_SECONDS, lambda: cluster.state() and runs_everywhere(cluster, "flaredb:0.2")
+    )
+    report.holds("the nodes of 0.2 have the rows", cluster.query(DIGEST) == rows)
+    upgrade()
+    cluster.wait_for("Settled")
 
     namesake = Cluster(kubelet, journal, RELEASE)
     namesake.create()
