@@ -120,7 +120,8 @@ async fn monitors_read_and_only_superusers_change_the_cluster() {
     assert!(!watcher.get("/api/attention").body.to_string().contains("cannot be read"));
 
     let sleeper = tests::cluster::connect(&format!("{} password=p", cluster.nodes()[0].connection())).await.unwrap();
-    tokio::spawn(async move { sleeper.batch_execute("SELECT pg_sleep(600)").await });
+    // The first poll sends the statement.
+    assert!(futures::FutureExt::now_or_never(sleeper.batch_execute("SELECT pg_sleep(600)")).is_none());
     let session = wait::until("the statement runs", READY_LIMIT, || async {
         let sessions = watcher.get("/api/sessions").body["sessions"].take();
         let running = sessions.as_array().into_iter().flatten().find(|it| it["query"] == "SELECT pg_sleep(600)");
