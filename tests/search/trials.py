@@ -44,6 +44,7 @@ LEFT_OUT = {
         *("links", "memory", "repair", "runbook", "session-burst", "slow-flush", "upgrade"),
     ),
     "it judges the growth of memory over an hour": ("soak",),
+    "it needs the programs of Kubernetes, and its steps take minutes": ("kubernetes",),
 }
 
 
