@@ -31,7 +31,8 @@ pub struct Credentials {
 pub fn is_due(certificate: &str, now: OffsetDateTime) -> bool {
     let Ok((_, pem)) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()) else { return true };
     pem.parse_x509().map_or(true, |parsed| {
-        let (start, end) = (parsed.validity().not_before.timestamp(), parsed.validity().not_after.timestamp());
+        let start = parsed.validity().not_before.timestamp();
+        let end = parsed.validity().not_after.timestamp();
         3 * (end - now.unix_timestamp()) <= end - start
     })
 }
@@ -62,7 +63,8 @@ pub fn authority(cluster: &FlareCluster, key: Option<&str>, now: OffsetDateTime)
 
 /// Returns the names under which `holder` serves.
 pub fn hosts(cluster: &FlareCluster, holder: Holder) -> Vec<String> {
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let name = cluster.name_any();
+    let namespace = cluster.namespace().unwrap_or_default();
     let of_service =
         [format!("{name}.{namespace}"), format!("{name}.{namespace}.svc"), cluster.service_host(&name), name];
     let hosts = of_service.into_iter().chain(cluster.spec.tls.dns_names.iter().cloned());

@@ -52,7 +52,8 @@ fn topology_container(environment: &Environment) -> Value {
 }
 
 fn node_template(cluster: &FlareCluster, environment: &Environment) -> anyhow::Result<Value> {
-    let (spec, any) = (&cluster.spec, environment.any_address);
+    let spec = &cluster.spec;
+    let any = environment.any_address;
     let arguments = vec![
         "start".to_owned(),
         // The node must own its data directory, and the top of the volume belongs to root.
@@ -145,7 +146,8 @@ pub fn stateful_set(
 
 /// Returns the Deployment of the proxies. New ones are ready before an old one stops, which then only drains.
 pub fn proxies(cluster: &FlareCluster, environment: &Environment) -> Value {
-    let (proxy, any) = (&cluster.spec.proxy, environment.any_address);
+    let proxy = &cluster.spec.proxy;
+    let any = environment.any_address;
     let arguments = vec![
         "proxy".to_owned(),
         format!("--listen={any}:{SQL_PORT}"),

@@ -75,7 +75,8 @@ impl Round<'_> {
             return Ok(Outcome::Settled);
         }
 
-        let (cluster, name) = (&self.cluster, self.cluster.name_of("proxy"));
+        let cluster = &self.cluster;
+        let name = self.cluster.name_of("proxy");
         if !cluster.has_proxies() || is_old {
             self.objects.apply::<Service>(manifests::client_service(cluster, &environment.selector)).await?;
             self.objects.delete_owned::<Deployment>(&name, cluster.uid()).await?;

@@ -93,7 +93,8 @@ impl Round<'_> {
                 "restoreFrom is gone before the restore has ended: begin with a new cluster".to_owned(),
             ));
         };
-        let (wanted, name) = (manifests::restore_job(&self.cluster, restore), self.cluster.name_of("restore"));
+        let wanted = manifests::restore_job(&self.cluster, restore);
+        let name = self.cluster.name_of("restore");
         let Some(job) = self.objects.api::<Job>().get_opt(&name).await? else {
             self.objects.apply::<Job>(wanted).await?;
             return Ok(Outcome::Working(format!("restoring {}", restore.place.location)));

@@ -196,6 +196,7 @@ const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
             "tests/",
             "bench/",
             "proto/build.rs",
+            // The operator is a program of its own, and never runs in the simulator.
             "kubernetes/src/main.rs",
             "kubernetes/src/topology.rs",
         ],
