@@ -5,7 +5,7 @@
 name: flaredb
 
 x-node: &node
-  image: ${FLAREDB_IMAGE:-flaredb:0.2.0}
+  image: ${FLAREDB_IMAGE:-flaredb:0.3.0}
   # The image is loaded from the release's archive. A public registry may have another image of the same name.
   pull_policy: ${FLAREDB_PULL_POLICY:-never}
   restart: unless-stopped

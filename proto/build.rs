@@ -18,6 +18,7 @@ fn main() {
         .boxed(".flaredb.v1.GetRequest.leader_read")
         .boxed(".flaredb.v1.ScanSpansRequest.leader_read")
         .boxed(".flaredb.v1.KvResponse.leader_read")
+        .boxed(".flaredb.v1.KvResponse.waits")
         .boxed(".flaredb.v1.RegionStatus.placement")
         .boxed(".flaredb.v1.RegionStatus.hold")
         .boxed(".flaredb.v1.PdRequest.body.operations")

@@ -125,7 +125,7 @@ pub use proto::wire::RowLockMode;
 pub use raftstore::Backoff;
 pub use runtime::{
     CachedPage, CachedRead, Clock, EntryKeys, GatewayService, Job, JobKind, JobScheduler, Pd, PdError, Reply, RowTest,
-    Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan, Supervise, critical_path, resource_group, supervisor,
+    Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan, Supervise, critical_path, resource_group, supervisor, waits,
 };
 pub use service::{
     CacheLimits, CachedReadCounts, FollowerReads, LeaderMove, ReadLeaseLimits, RegionStore, Replication,

@@ -12,7 +12,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use kv::{Clock, SortedRun};
+use kv::{
+    Clock, SortedRun,
+    waits::{self, WaitEvent},
+};
 use parking_lot::Mutex;
 use prost::Message;
 use proto::{
@@ -88,7 +91,7 @@ impl Backpressure {
                     return Some(WritePermit { owner: self, region, bytes });
                 }
             }
-            clock.sleep(Duration::from_millis(POLL_MS)).await;
+            waits::during(WaitEvent::FlowControl, clock.sleep(Duration::from_millis(POLL_MS))).await;
         }
     }
 

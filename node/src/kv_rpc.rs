@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kv::{
     CachedPage, CachedRead, Clock, Reply, Rpc, RpcError, Service, StoreScan,
     critical_path::{self, PathMark},
+    waits::{self, RemoteCall},
 };
 use proto::{
     ClusterId, KeyRange, LogIndex, PROTOCOL_VERSION, RegionId, StoreId,
@@ -68,10 +69,13 @@ impl KvRpc {
             _ => {}
         }
 
-        let _permit = self.backpressure.admit(&*self.clock, &mut request).await;
-        let (Reply { mut response, chunk }, round_trips) =
-            critical_path::measure(0, pin!(self.service.call(request))).await;
+        let call = pin!(async {
+            let _permit = self.backpressure.admit(&*self.clock, &mut request).await;
+            self.service.call(request).await
+        });
+        let ((Reply { mut response, chunk }, round_trips), waits) = waits::serve(critical_path::measure(0, call)).await;
         response.sequential_round_trips = round_trips as u32;
+        response.waits = waits;
 
         if let (Some(chunk), Some(Body::Scan(page))) = (chunk, &mut response.body) {
             let encoded = self.scan.as_ref().ok_or("no scans here".to_string()).and_then(|s| s.encode(&chunk));
@@ -130,11 +134,13 @@ impl KvRpc {
         let address = self.book.address(store).ok_or_else(|| unreachable("its address is not known".into()))?;
 
         let mark = PathMark::now();
+        let wait = RemoteCall::begin();
         let mut response = self.rpc.kv(&address, request).await.map_err(|e| match e {
             CallError::Unreachable(reason) | CallError::ConnectionRefused(reason) => unreachable(reason),
             CallError::Lost(reason) => RpcError::Lost(store, reason),
         })?;
         mark.record(1 + u64::from(response.sequential_round_trips));
+        wait.end(response.waits.take().as_deref());
 
         let Some(Body::Scan(page)) = &mut response.body else { return Ok(Reply { response, chunk: None }) };
         let bytes = std::mem::take(&mut page.chunk);

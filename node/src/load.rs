@@ -48,6 +48,8 @@ struct Meter {
     window_start: Option<Instant>,
     last_request_at: Option<Instant>,
     window_load: RegionLoad,
+    /// The load of the last window that has ended.
+    latest: RegionLoad,
     average: RegionLoad,
     /// The sampled keys of recent requests, oldest first.
     samples: VecDeque<Sample>,
@@ -254,6 +256,18 @@ impl LoadMeter {
         self.shard(region).lock().get_mut(&region)?.affinity.affinity(now, leader, term)
     }
 
+    /// Returns the regions whose window is over, and whose load would change. Reads alone cause no other report.
+    pub fn ended_windows(&self, now: Instant) -> Vec<RegionId> {
+        let has_news = |meter: &Meter| {
+            meter.window_start.is_some_and(|start| now.since(start) >= WINDOW)
+                && [meter.window_load, meter.latest] != [RegionLoad::default(); 2]
+        };
+        let of_shard = |shard: &Mutex<BTreeMap<RegionId, Meter>>| {
+            Vec::from_iter(shard.lock().iter().filter(|(_, meter)| has_news(meter)).map(|(region, _)| *region))
+        };
+        self.shards.iter().flat_map(of_shard).collect()
+    }
+
     /// A region's load, per second.
     pub fn load(&self, now: Instant, region: RegionId) -> Option<RegionLoad> {
         let mut shard = self.shard(region).lock();
@@ -268,22 +282,32 @@ impl LoadMeter {
         if elapsed >= WINDOW {
             let window_load = std::mem::take(&mut meter.window_load);
             let old = meter.average;
-            let blend =
-                |new: u64, old: u64| (new as f64 / elapsed.as_secs_f64() / 2.0 + old as f64 / 2.0).round() as u64;
-            meter.average = RegionLoad {
-                reads_per_s: blend(window_load.reads_per_s, old.reads_per_s),
-                writes_per_s: blend(window_load.writes_per_s, old.writes_per_s),
-                read_bytes_per_s: blend(window_load.read_bytes_per_s, old.read_bytes_per_s),
-                write_bytes_per_s: blend(window_load.write_bytes_per_s, old.write_bytes_per_s),
-            };
+            let rate = |count: u64| count as f64 / elapsed.as_secs_f64();
+            meter.latest = combine(window_load, old, |new, _| rate(new));
+            meter.average = combine(window_load, old, |new, old| rate(new) / 2.0 + old as f64 / 2.0);
             meter.window_start = Some(now);
         }
         (meter.average != RegionLoad::default()).then_some(meter.average)
     }
 
+    /// Returns the load of the last window that [`LoadMeter::load`] has ended.
+    pub fn latest_load(&self, region: RegionId) -> Option<RegionLoad> {
+        self.shard(region).lock().get(&region).map(|meter| meter.latest)
+    }
+
     /// Returns the region's sampled recent requests, oldest first.
     pub fn samples(&self, region: RegionId) -> Vec<Sample> {
         self.shard(region).lock().get(&region).map(|m| m.samples.iter().cloned().collect()).unwrap_or_default()
+    }
+}
+
+fn combine(one: RegionLoad, other: RegionLoad, by: impl Fn(u64, u64) -> f64) -> RegionLoad {
+    let field = |of: fn(&RegionLoad) -> u64| by(of(&one), of(&other)).round() as u64;
+    RegionLoad {
+        reads_per_s: field(|load| load.reads_per_s),
+        writes_per_s: field(|load| load.writes_per_s),
+        read_bytes_per_s: field(|load| load.read_bytes_per_s),
+        write_bytes_per_s: field(|load| load.write_bytes_per_s),
     }
 }
 
@@ -320,8 +344,13 @@ mod tests {
         }
 
         assert_eq!(meter.load(at(12), RegionId(7)), None, "a burst is no load yet");
-        assert_eq!(meter.load(at(15), RegionId(7)).map(|l| l.reads_per_s), Some(10));
-        assert_eq!(meter.load(at(20), RegionId(7)).map(|l| l.reads_per_s), Some(5));
+        assert!(meter.ended_windows(at(12)).is_empty());
+        for (second, average, latest) in [(15, 10, 20), (20, 5, 0)] {
+            assert_eq!(meter.ended_windows(at(second)), [RegionId(7)]);
+            assert_eq!(meter.load(at(second), RegionId(7)).map(|l| l.reads_per_s), Some(average));
+            assert_eq!(meter.latest_load(RegionId(7)).map(|l| l.reads_per_s), Some(latest));
+        }
+        assert!(meter.ended_windows(at(25)).is_empty(), "an idle region causes no reports");
         assert_eq!(meter.samples(RegionId(7)).len(), SAMPLES);
 
         assert_eq!(meter.load(at(100), RegionId(7)), None);

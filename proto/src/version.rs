@@ -61,6 +61,8 @@ pub enum Feature {
     DurableJobs,
     /// Storage that returns to the catalog after its drop, and the mark of a dropped note that rules this out.
     Flashback,
+    /// The stored history of waits.
+    WaitHistory,
 }
 
 impl Feature {
@@ -78,6 +80,7 @@ impl Feature {
             | Feature::ProxyRules
             | Feature::DurableJobs
             | Feature::Flashback
+            | Feature::WaitHistory
             | Feature::PausedJobs
             | Feature::StoredOperations
             | Feature::StopLeases
@@ -97,6 +100,7 @@ impl Feature {
             Feature::ProxyRules => "the option proxy of a login rule",
             Feature::DurableJobs => "pausing, resuming or cancelling a job",
             Feature::Flashback => "FLASHBACK",
+            Feature::WaitHistory => "the history of waits",
             Feature::PortSecret => "a secret between nodes",
             Feature::PasswordUnderTrust => "a password before that of a superuser",
             Feature::PastPrivilege => "the privilege to read the past",

@@ -412,6 +412,7 @@ impl Server {
     fn spawn_sql_services(&self, sql_node: &Arc<SqlNode>) {
         kv::resource_group::measure_with(kv::resource_group::CpuClocks {
             thread_time: platform::clock::thread_cpu_time,
+            run_delay: platform::background::thread_run_delay,
             now: || kv::MonotonicClock::now(&SystemClock),
         });
         let gateway = Arc::clone(sql_node.gateway());

@@ -14,7 +14,11 @@ use super::{
     locks::resolver::LockResolveState,
     routing::{Backoff, ReadSource, Route, response_of, unexpected_key_error, unexpected_response_error},
 };
-use crate::{Client, Error, ScanOptions, SortedRun, SortedRunBuilder, Txn, error::KeyErrorClass};
+use crate::{
+    Client, Error, ScanOptions, SortedRun, SortedRunBuilder, Txn,
+    error::KeyErrorClass,
+    waits::{self, WaitEvent},
+};
 
 /// Maximum number of concurrent load requests. With two, the leader builds one SST file while the replicas ingest
 /// another.
@@ -185,7 +189,7 @@ impl Client {
     ) -> BoxFuture<'static, Result<T, Error>> {
         let (sender, receiver) = oneshot::channel();
         self.inner.spawner.spawn_bulk(work.map(|result| drop(sender.send(result))).boxed());
-        receiver
+        waits::during(WaitEvent::SyncRep, receiver)
             .map(|result| result.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into()))))
             .boxed()
     }

@@ -155,4 +155,9 @@ impl Client {
     pub fn pd(&self) -> &Arc<dyn Pd> {
         &self.inner.pd
     }
+
+    /// Returns this node's view of cluster time, in microseconds since 1970 UTC.
+    pub fn now_us(&self) -> u64 {
+        self.inner.pd.cluster_time_us(self.inner.clock.wall_us())
+    }
 }

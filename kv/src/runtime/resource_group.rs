@@ -47,6 +47,8 @@ const DEDICATED_INTERVAL: Duration = Duration::from_millis(2);
 pub struct CpuClocks {
     /// The CPU time that the calling thread has used.
     pub thread_time: fn() -> Duration,
+    /// The time that the calling thread has waited for a core.
+    pub run_delay: fn() -> Duration,
     /// The monotonic time, which must be much cheaper to read.
     pub now: fn() -> Instant,
 }
@@ -56,6 +58,11 @@ static CLOCKS: OnceLock<CpuClocks> = OnceLock::new();
 /// Installs the clocks for the whole process. Only the first call has an effect.
 pub fn measure_with(clocks: CpuClocks) {
     CLOCKS.get_or_init(|| clocks);
+}
+
+/// Returns the clocks, once they are installed.
+pub(super) fn clocks() -> Option<&'static CpuClocks> {
+    CLOCKS.get()
 }
 
 /// What a scheduler needs to know of a resource group.

@@ -15,7 +15,7 @@ use super::{
     request::{BUSY_BACKOFF_MS, RequestContext},
     state::SharedServiceState,
 };
-use crate::{Reply, Service};
+use crate::{Reply, Service, waits::WaitEvent};
 
 /// The timeout of a request that specifies no deadline.
 pub(super) const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -132,7 +132,9 @@ impl RequestContext<'_> {
     /// Forwards a request to this node's SQL gateway.
     async fn forward_to_sql_layer(&self, request: GatewayRequest) -> Result<Reply, RegionError> {
         let answer = match self.inner.sql_gateway.get() {
-            Some(gateway) => self.await_with_deadline("asking the gateway", gateway.call(request)).await?,
+            Some(gateway) => {
+                self.await_with_deadline(WaitEvent::Other, "asking the gateway", gateway.call(request)).await?
+            }
             None => Default::default(),
         };
         let body = Some(kv_response::Body::Gateway(answer));

@@ -16,6 +16,7 @@ use crate::{
     feed::{FeedQuery, lock_index::PossibleLockLocations, page::PageReader, range_set::RangeSet},
     planted::Planted,
     storage::mvcc::MvccError,
+    waits::WaitEvent,
 };
 
 /// How long a request for all regions waits for writes in flight. A region that takes longer is left out, so that it
@@ -88,8 +89,12 @@ impl RequestContext<'_> {
         // only while it stays the leader.
         let RegionSnapshot { region, term, .. } = self.snapshot().await?;
         let ranges = RangeSet::from_iter(query.ranges.intersection_with(&region.range));
-        self.await_with_deadline("waiting for a write in flight", self.wait_for_in_flight_writes(query, &ranges))
-            .await?;
+        self.await_with_deadline(
+            WaitEvent::WriteInFlight,
+            "waiting for a write in flight",
+            self.wait_for_in_flight_writes(query, &ranges),
+        )
+        .await?;
 
         // The locks are listed before the snapshot, so that a commit in between shows up in one of the two.
         let locks = self.wait_for_small_txn_locks(query, &ranges).await;

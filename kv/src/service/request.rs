@@ -10,7 +10,11 @@ use proto::{
 use raftstore::{Instant, RegionSnapshot, Target};
 
 use super::{state::SharedServiceState, write::callers::CallerProcess};
-use crate::{Reply, runtime::resource_group::Share};
+use crate::{
+    Reply,
+    runtime::resource_group::Share,
+    waits::{self, WaitEvent},
+};
 
 /// How long a client should wait before it retries a request that the store was too busy for.
 pub(super) const BUSY_BACKOFF_MS: u64 = 20;
@@ -38,6 +42,7 @@ impl RequestContext<'_> {
     /// Waits for `future`, at most until the deadline.
     pub(super) async fn await_with_deadline<T>(
         &self,
+        event: WaitEvent,
         description: &str,
         future: impl Future<Output = T>,
     ) -> Result<T, RegionError> {
@@ -51,6 +56,7 @@ impl RequestContext<'_> {
         if remaining.is_zero() {
             return Err(RegionError::deadline_exceeded(description));
         }
+        let _wait = waits::begin(event);
         match select(future, self.inner.clock.sleep(remaining)).await {
             Either::Left((output, _)) => Ok(output),
             Either::Right(_) => Err(RegionError::deadline_exceeded(description)),
@@ -66,6 +72,7 @@ impl RequestContext<'_> {
             && error.is_passing()
         {
             let max_wait = self.deadline.since(self.inner.clock.now()).min(ELECTION_OR_MERGE_WAIT);
+            let _wait = waits::begin(WaitEvent::Retry);
             let settled = store.settled(self.addressed_region.region);
             if let Either::Right(_) = select(settled, self.inner.clock.sleep(max_wait)).await {
                 tracing::debug!(region = self.addressed_region.region.0, %error, "it does not settle");
@@ -75,7 +82,14 @@ impl RequestContext<'_> {
 
         match attempt {
             Some(snapshot) => snapshot,
-            None => self.await_with_deadline("asking the quorum", store.snapshot(&self.addressed_region)).await?,
+            None => {
+                self.await_with_deadline(
+                    WaitEvent::ReadIndex,
+                    "asking the quorum",
+                    store.snapshot(&self.addressed_region),
+                )
+                .await?
+            }
         }
     }
 

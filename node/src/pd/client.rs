@@ -28,7 +28,13 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use kv::{Clock, PdError, Spawn, Supervise, critical_path::PathMark, deadlock::Deadlock, row_locks::WaitEdge};
+use kv::{
+    Clock, PdError, Spawn, Supervise,
+    critical_path::PathMark,
+    deadlock::Deadlock,
+    row_locks::WaitEdge,
+    waits::{self, WaitEvent},
+};
 use parking_lot::{Mutex, RwLock};
 use proto::{
     ClusterId, KeyRange, Region, StoreId, Timestamp,
@@ -250,7 +256,7 @@ impl kv::Pd for PdClient {
         }
 
         let mark = PathMark::now();
-        let answer = answer.await;
+        let answer = waits::during(WaitEvent::Timestamp, answer).await;
         mark.record(u64::from(self.is_remote()));
         answer.unwrap_or_else(|_| Err(PdError::Unavailable("this node is stopping".into())))
     }

@@ -299,6 +299,9 @@ impl Heartbeat {
             for region in self.load.take_news() {
                 reporter.mark_outdated(region);
             }
+            if reporter.last_report_at.is_some_and(|last| now.since(last) >= BEAT) {
+                self.load.ended_windows(now).into_iter().for_each(|region| reporter.mark_outdated(region));
+            }
             for region in self.sizes.take_urgent() {
                 reporter.mark_outdated(region);
             }
@@ -586,6 +589,7 @@ pub fn region_status(replica: &ReplicaStatus, sizes: &RegionSizes, load: &LoadMe
         approximate_bytes: size.bytes,
         progress: if leads { progress.collect() } else { vec![] },
         load: if leads { load.load(now, view.region.id) } else { None },
+        latest_load: if leads { load.latest_load(view.region.id) } else { None },
         approximate_keys: size.keys,
         affinity: if leads { load.affinity(now, view.region.id, view.peer.store, view.term) } else { None },
         placement: None,

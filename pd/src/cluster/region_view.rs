@@ -85,6 +85,8 @@ pub struct RegionView {
     pub progress: Vec<PeerProgress>,
     /// The leader's recent load.
     pub load: Load,
+    /// The load of the last few seconds alone. No decision depends on it.
+    pub latest_load: Option<wire::RegionLoad>,
     /// The previous leader's load, and when the leader changed (monotonic clock, ms).
     pub load_before: (Load, u64),
     /// Which SQL gateway, if any, uses the region most; `None` if it is hardly used. PD places the region's leader
@@ -113,6 +115,7 @@ impl RegionView {
             progress: Vec::new(),
             load: Load::default(),
             load_before: (Load::default(), 0),
+            latest_load: None,
             affinity: None,
             affinity_unreported_ms: None,
             gateway_since_ms: 0,
@@ -248,6 +251,7 @@ impl TryFrom<RegionStatus> for RegionView {
                 read_bytes: load.read_bytes_per_s,
                 write_bytes: load.write_bytes_per_s,
             },
+            latest_load: s.latest_load,
             affinity: s.affinity,
             ..RegionView::founded(region)
         })
@@ -277,6 +281,7 @@ impl From<&RegionView> for RegionStatus {
             progress: v.progress.clone(),
             load: (v.load != Load::default()).then(|| (&v.load).into()),
             approximate_keys: v.approximate_keys,
+            latest_load: v.latest_load,
             affinity: v.affinity,
             placement: None,
             hold: None,

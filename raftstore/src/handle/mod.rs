@@ -474,6 +474,12 @@ impl StoreHandle {
         self.shared.metrics.disk_slow_score.get().clamp(0, 100) as u32
     }
 
+    /// Returns the number of writes to the log since the store's start, and their time with their syncs.
+    pub fn log_writes(&self) -> (u64, std::time::Duration) {
+        let seconds = &self.shared.metrics.log_write_seconds;
+        (seconds.get_sample_count(), std::time::Duration::from_secs_f64(seconds.get_sample_sum()))
+    }
+
     /// Returns this store's [debt](crate::debt) at its last measurement.
     pub fn debt(&self) -> u32 {
         let metrics = &self.shared.metrics;

@@ -5,6 +5,7 @@ import { backupsPage } from "./backups.js";
 import { metricsPage } from "./charts.js";
 import { button, fill, h, tooltip } from "./dom.js";
 import { heatMapPage } from "./heat_map.js";
+import { insightsPage } from "./insights.js";
 import { jobsPage } from "./jobs.js";
 import { overviewPage } from "./overview.js";
 import { poll, staleness } from "./polling.js";
@@ -19,6 +20,7 @@ import { usagePage } from "./usage.js";
 /** Each page is a function of an AbortSignal and of the URL's argument. It returns its elements, and polls until the signal aborts. */
 const PAGES = {
   overview: ["Overview", overviewPage],
+  insights: ["Insights", insightsPage],
   tables: ["Tables", tablesPage],
   regions: ["Regions", regionsPage],
   heat: ["Heat map", heatMapPage],

@@ -8,6 +8,7 @@ import { poll } from "./polling.js";
 const POLL_MS = 10000;
 /** The space for table names at the left and for times at the bottom, in pixels. */
 const [LEFT, BOTTOM] = [240, 24];
+const LABEL_HEIGHT = 12;
 /** The colours from no load to the highest load, as [red, green, blue]. */
 const RAMP = [
   [16, 20, 32],
@@ -37,15 +38,26 @@ function geometry(canvas, { rows, columns }) {
   return { height, xs, ys };
 }
 
-function drawAxes(context, { rows, columns }, { height, xs, ys }) {
+/** Where the rows are too thin for all labels, those with the most load get theirs. `totals` has the load of each row. */
+function drawLabels(context, rows, totals, { xs, ys }) {
+  const runs = [];
   for (let first = 0, next = 0; first < rows.length; first = next) {
-    while (next < rows.length && rows[next].label === rows[first].label) next++;
-    if (ys[next] - ys[first] < 11) continue;
-    context.fillStyle = "#ffffff26";
-    context.fillRect(0, ys[first], xs.at(-1), 1);
-    context.fillStyle = COLORS.text;
-    context.fillText(fit(context, rows[first].label, LEFT - 10), 0, (ys[first] + ys[next]) / 2 + 1);
+    let load = 0;
+    while (next < rows.length && rows[next].label === rows[first].label) load += totals[next++];
+    runs.push({ label: rows[first].label, top: ys[first], middle: Math.max(LABEL_HEIGHT / 2, (ys[first] + ys[next]) / 2), load });
   }
+  const taken = [];
+  for (const { label, top, middle } of runs.toSorted((one, other) => other.load - one.load)) {
+    if (taken.some((other) => Math.abs(other - middle) < LABEL_HEIGHT)) continue;
+    taken.push(middle);
+    context.fillStyle = "#ffffff26";
+    context.fillRect(LEFT, top, xs.at(-1), 1);
+    context.fillStyle = COLORS.text;
+    context.fillText(fit(context, label, LEFT - 10), 0, middle + 1);
+  }
+}
+
+function drawTimes(context, columns, { height, xs }) {
   context.fillStyle = COLORS.muted;
   context.textAlign = "right";
   for (let at = columns.length - 1, free = Infinity; at >= 0; at--) {
@@ -73,7 +85,9 @@ export function heatMapPage(signal) {
         context.fillRect(xs[at], ys[row], xs[at + 1] - xs[at], ys[row + 1] - ys[row]);
       }),
     );
-    drawAxes(context, grid, shape);
+    const totals = grid.rows.map((_, row) => loads.reduce((sum, column) => sum + column[row], 0));
+    drawLabels(context, grid.rows, totals, shape);
+    drawTimes(context, grid.columns, shape);
     highest.textContent = `${format.count(max)} requests/s`;
   }
   function cellAt({ offsetX, offsetY }) {

@@ -3,6 +3,7 @@
 import { call, onSnapshot, state } from "./api.js";
 import { chartCards } from "./charts.js";
 import { card, fill, format, h } from "./dom.js";
+import { findingGaps, pollFindings } from "./findings.js";
 import { poll, staleness } from "./polling.js";
 import { RegionMap } from "./region_map.js";
 import { eventList } from "./regions.js";
@@ -13,6 +14,8 @@ const ATTENTION_POLL_MS = 3000;
 const CHART_WINDOW_MS = 300000;
 /** The number of events on this page. */
 const EVENTS = 12;
+/** The number of findings of the page Insights on this page. */
+const SLOWNESS_MAX = 5;
 
 /** Findings for the demo's stopped nodes, during the seconds until PD notices them. */
 function unnoticedStops() {
@@ -20,10 +23,18 @@ function unnoticedStops() {
   return stopped.map(({ id }) => ({ severity: "critical", text: `Store ${id} is stopped`, page: "stores" }));
 }
 
-function findingList(findings) {
-  const isUnknown = staleness() !== null || !state.snapshot || state.snapshot.stores.some(isLost);
+/** The first findings of the page Insights, from an answer of `GET /api/findings`, if there has been one. */
+function slownessList(answer) {
+  const texts = answer?.findings.map((finding) => finding.summary) ?? [];
+  if (texts.length > SLOWNESS_MAX) texts.splice(SLOWNESS_MAX - 1, Infinity, `${texts.length - SLOWNESS_MAX + 1} more findings`);
+  return texts.map((text) => ({ severity: "warning", text, page: "insights" }));
+}
+
+function findingList(findings, slowness) {
+  const isUnknown = !slowness || staleness() !== null || !state.snapshot || state.snapshot.stores.some(isLost);
   if (findings.length === 0 && isUnknown) return h(".finding.warn", "It is unknown whether anything needs attention");
-  if (findings.length === 0) return h(".finding.good", "Nothing needs attention");
+  const gaps = slowness && findingGaps(slowness);
+  if (findings.length === 0) return h(".finding.good", "Nothing needs attention", gaps && h("span.muted", ` ${gaps}`));
   return findings.map(({ severity, text, page }) =>
     h(`a.finding.${severity === "critical" ? "bad" : "warn"}`, { href: `#${page}` }, text),
   );
@@ -35,8 +46,13 @@ export function overviewPage(signal) {
   const [stores, regions, data, throughput, median, tail] = figures;
   const [attention, events] = [h(".findings", { id: "attention" }), h(".scroll.short", { id: "events" })];
   const map = new RegionMap(signal, (id) => (location.hash = `regions/${id}`));
-  let [findings, storeStates] = [null, null];
-  const showFindings = () => findings && fill(attention, findingList([...unnoticedStops(), ...findings]));
+  let [findings, slowness, storeStates] = [null, null, null];
+  const showFindings = () =>
+    findings && fill(attention, findingList([...unnoticedStops(), ...findings, ...slownessList(slowness)], slowness));
+  pollFindings(signal, (answer) => {
+    slowness = answer;
+    showFindings();
+  });
   const refreshFindings = poll(
     signal,
     () => ATTENTION_POLL_MS,

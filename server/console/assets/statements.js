@@ -1,15 +1,16 @@
-// The page "Statements": the statements that take the most time, a search among all, and their plans.
+// The page "Statements": the statements that take the most time and its causes, a search among all, and their plans.
 
 import { call } from "./api.js";
-import { bar, button, card, choice, dialog, fill, format, h, table } from "./dom.js";
+import { causeBar } from "./causes.js";
+import { button, card, choice, dialog, fill, format, h, table } from "./dom.js";
 import { poll } from "./polling.js";
 
 const POLL_MS = 5000;
-const ORDERS = { "Total time": "total_ms", "Mean time": "mean_ms", Calls: "calls", Rows: "rows" };
+const ORDERS = { "Total time": "total_ms", "Mean time": "mean_ms", Calls: "calls", Rows: "rows", "Rows read": "rows_read" };
 /** Hides the button for statements such as COMMIT. The node decides what it plans. */
 const MAY_HAVE_PLAN = /^[\s(]*(\/\*|--|select|insert|update|delete|merge|with|values|table)/i;
 const NOTHING_COUNTED =
-  "No statement has been counted. Counting starts with CREATE EXTENSION pg_stat_statements, in any database.";
+  "No statement has been counted. Counting starts with CREATE EXTENSION pg_stat_statements, in any database. Insights needs no extension.";
 
 const duration = (field) => (row) => format.seconds(row[field] / 1000);
 
@@ -45,6 +46,14 @@ async function showPlan({ query, query_id, role_oid, database_oid }) {
   );
 }
 
+export const statementCell = ({ query, role, datname }) => [
+  h("code.clamp", query),
+  h("span.muted", `${role ?? "a dropped role"} · ${datname ?? "a dropped database"}`),
+];
+
+export const planButton = (statement) =>
+  h(".actions", MAY_HAVE_PLAN.test(statement.query) && button("Plan", () => showPlan(statement)));
+
 export function statementsPage(signal) {
   let order = ORDERS["Total time"];
   const list = h("", { id: "statements" });
@@ -54,23 +63,21 @@ export function statementsPage(signal) {
     ariaLabel: "Find a statement",
     oninput: () => refresh(),
   });
-  function show(top, measure) {
+  function show(top) {
+    const longest = Math.max(...top.map((row) => row.total_ms));
     fill(
       list,
       table(
         [
-          [
-            "Statement",
-            (row) => [h("code.clamp", row.query), h(".muted", `${row.role} · ${row.datname ?? "a dropped database"}`)],
-            "wrap",
-          ],
-          ["", (row) => bar(row[measure] / top[0][measure])],
+          ["Statement", statementCell, "wrap"],
+          ["Time by cause", (row) => causeBar(row.cause_ms, row.total_ms / longest), "causes"],
           ["Total", duration("total_ms"), "number"],
           ["Mean", duration("mean_ms"), "number"],
           ["Max", duration("max_ms"), "number"],
           ["Calls", (row) => format.count(row.calls), "number"],
           ["Rows", (row) => format.count(row.rows), "number"],
-          ["", (row) => h(".actions", MAY_HAVE_PLAN.test(row.query) && button("Plan", () => showPlan(row)))],
+          ["Rows read", (row) => format.count(row.rows_read), "number"],
+          ["", planButton],
         ],
         top,
         search.value.trim() ? "No statement matches." : NOTHING_COUNTED,
@@ -82,7 +89,7 @@ export function statementsPage(signal) {
     () => POLL_MS,
     async () => {
       const query = new URLSearchParams({ search: search.value.trim(), order });
-      show((await call(`statements?${query}`)).statements, query.get("order"));
+      show((await call(`statements?${query}`)).statements);
     },
   );
   const orders = choice(ORDERS, order, (chosen) => {

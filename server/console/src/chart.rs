@@ -116,9 +116,12 @@ fn per_second(amount: u64, sample: &Sample) -> f64 {
     amount as f64 * 1_000.0 / sample.interval_ms.max(1) as f64
 }
 
-/// Prepends a series named "total", the sum of all stores' series, to `series`.
-fn with_total(mut series: Vec<Series>, window: Window) -> Vec<Series> {
-    let sum = |point: usize| series.iter().filter_map(|line| line.values[point]).reduce(|a, b| a + b);
+/// Prepends a series named "total", the sum of all stores' series, to `series`. It has no values until `from_ms`.
+fn with_total(mut series: Vec<Series>, window: Window, from_ms: u64) -> Vec<Series> {
+    let is_complete = |point: usize| window.end_ms >= from_ms + (window.points - 1 - point) as u64 * window.step_ms;
+    let sum = |point: usize| {
+        series.iter().filter_map(|line| line.values[point]).reduce(|a, b| a + b).filter(|_| is_complete(point))
+    };
     let total = Series { name: "total".to_owned(), store: 0, values: (0..window.points).map(sum).collect() };
     series.insert(0, total);
     series
@@ -127,7 +130,7 @@ fn with_total(mut series: Vec<Series>, window: Window) -> Vec<Series> {
 /// Returns the chart called `name` with its data, but not yet rendered. Returns `None` for an unknown name.
 pub fn chart(name: &str, history: &History, window: Window) -> Option<Chart> {
     let each = |value: fn(&Sample) -> f64| history.by_store(window, value);
-    let summed = |value| with_total(each(value), window);
+    let summed = |value| with_total(each(value), window, history.complete_from_ms);
     let (title, unit, series) = match name {
         "throughput" => ("Statements per second", Unit::Count, summed(|s| per_second(s.statements, s))),
         "latency" => ("Statement latency", Unit::Seconds, history.latency(window)),
@@ -226,6 +229,8 @@ mod tests {
         }
         let mut throughput = chart("throughput", &history, window).unwrap();
         assert_eq!(throughput.series[0].values[10..], [None, Some(2_000.0), Some(4_000.0)]);
+        history.complete_from_ms = 58_000;
+        assert_eq!(chart("throughput", &history, window).unwrap().series[0].values[10..], [None, None, Some(4_000.0)]);
         throughput.render(window, u32::MAX).unwrap();
         assert!(throughput.svg.contains("4k") && throughput.svg.ends_with("</svg>\n"), "{}", throughput.svg);
     }

@@ -202,7 +202,7 @@ impl Snapshot {
         let mut numbers = HashMap::new();
         let view = |status: RegionStatus| {
             let region = status.region?;
-            let load = status.load.unwrap_or_default();
+            let load = status.latest_load.or(status.load).unwrap_or_default();
             let range = KeyRange::from(region.range?);
             let label = *numbers.entry(tables.label(&range)).or_insert_with_key(|label: &String| {
                 labels.push(Arc::from(label.as_str()));

@@ -91,7 +91,12 @@ pub struct Series {
 
 /// The samples of each store, oldest first.
 #[derive(Debug, Default)]
-pub struct History(BTreeMap<u64, VecDeque<Sample>>);
+pub struct History {
+    by_store: BTreeMap<u64, VecDeque<Sample>>,
+    /// When this node began to collect, in milliseconds since 1970. Of earlier times it lacks the stores that have
+    /// restarted since, itself included.
+    pub complete_from_ms: u64,
+}
 
 impl History {
     /// Adds a sample of `store`. Any of the store's samples with the same or a later time are dropped first. Such
@@ -99,7 +104,7 @@ impl History {
     pub fn push(&mut self, store: u64, mut sample: Sample) {
         sample.latency_counts.truncate(LATENCY_BOUNDS + 1);
         sample.certificates.truncate(CERTIFICATES_MAX);
-        let samples = self.0.entry(store).or_default();
+        let samples = self.by_store.entry(store).or_default();
         samples.truncate(samples.partition_point(|stored_sample| stored_sample.at_ms < sample.at_ms));
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
@@ -109,17 +114,18 @@ impl History {
 
     /// Forgets the stores that have no sample of the last hour.
     pub fn expire(&mut self, now_ms: u64) {
-        self.0.retain(|_, samples| samples.back().is_some_and(|last| now_ms.saturating_sub(last.at_ms) < RETENTION_MS));
+        self.by_store
+            .retain(|_, samples| samples.back().is_some_and(|last| now_ms.saturating_sub(last.at_ms) < RETENTION_MS));
     }
 
     /// The samples of a store that are newer than `after_ms`.
     pub fn after(&self, store: u64, after_ms: u64) -> Vec<Sample> {
-        self.0.get(&store).into_iter().flatten().filter(|sample| sample.at_ms > after_ms).cloned().collect()
+        self.by_store.get(&store).into_iter().flatten().filter(|sample| sample.at_ms > after_ms).cloned().collect()
     }
 
     /// Returns the newest metric sample of `store`, if there is one.
     pub fn latest(&self, store: u64) -> Option<&Sample> {
-        self.0.get(&store)?.back()
+        self.by_store.get(&store)?.back()
     }
 
     /// A series for each store, with the mean of `value` over the samples of each point.
@@ -132,12 +138,12 @@ impl History {
             store: *store,
             values: window.group_by_point(samples.iter()).into_iter().map(mean).collect(),
         };
-        self.0.iter().map(series).collect()
+        self.by_store.iter().map(series).collect()
     }
 
     /// The median and the 99th percentile of the latency of all stores' statements, in seconds.
     pub fn latency(&self, window: Window) -> Vec<Series> {
-        let points = window.group_by_point(self.0.values().flatten());
+        let points = window.group_by_point(self.by_store.values().flatten());
         let series = |(name, quantile): (&str, f64)| Series {
             name: name.to_owned(),
             store: 0,

@@ -7,15 +7,16 @@ use admin::AdminService;
 use axum::{body::Body, extract::State};
 use gateway::audit_log::AUDIT_LOG;
 use platform::admin_api::{self as api, admin_server::Admin, duration_of_ms};
+use proto::wire::SignalRequest;
 use serde::Deserialize;
 use serde_json::json;
 use tonic::{Code, Request, Status};
 
 use super::{
     login::{LoggedInUser, TRANSPORT},
-    queries::{self, SESSION_US, STATEMENT_US},
+    queries,
     reply::{ApiError, Reply, json, read_json},
-    sql::SessionIdentity,
+    sql::{self, ConsoleTask, SessionIdentity},
 };
 use crate::Console;
 
@@ -27,13 +28,13 @@ const WAIT_MS: u64 = 20_000;
 enum Action {
     /// `started_us` is the start of the statement that the page has shown, since 1970.
     Cancel {
-        pid: i32,
-        started_us: i64,
+        pid: u32,
+        started_us: u64,
     },
     /// `started_us` is the start of the session.
     Terminate {
-        pid: i32,
-        started_us: i64,
+        pid: u32,
+        started_us: u64,
     },
     Job {
         job: u64,
@@ -87,13 +88,14 @@ pub(super) async fn run(State(console): State<Arc<Console>>, viewer: LoggedInUse
 
     let mut operation = None;
     match action {
-        Action::Cancel { pid, started_us } => {
-            let target = format!("pid = {pid} AND state = 'active' AND {STATEMENT_US} = {started_us}");
-            signal_backend(&console, &viewer, "pg_cancel_backend", &target, "statement").await?;
-        }
-        Action::Terminate { pid, started_us } => {
-            let target = format!("pid = {pid} AND {SESSION_US} = {started_us}");
-            signal_backend(&console, &viewer, "pg_terminate_backend", &target, "session").await?;
+        Action::Cancel { pid, started_us } | Action::Terminate { pid, started_us } => {
+            let terminate = matches!(action, Action::Terminate { .. });
+            // A start of 0 would mean any.
+            let signal = SignalRequest { pid, terminate, started_us: started_us.max(1), ..SignalRequest::default() };
+            if sql::run(&console, &viewer.sql_node, &viewer.identity, ConsoleTask::Signal(signal)).await?.is_empty() {
+                let noun = if terminate { "session" } else { "statement" };
+                return Err(ApiError::bad_request(format!("That {noun} has ended, or its node does not answer.")));
+            }
         }
         Action::Job { job, verb } => {
             let function = match verb {
@@ -155,20 +157,4 @@ fn log_action(viewer: &LoggedInUser, action: Action) {
     let system_user = system_user.as_deref();
     let admitted = viewer.is_admin() || action.is_sql();
     tracing::info!(target: AUDIT_LOG, event = "call", user, system_user, %client, service = TRANSPORT, method = ?action, admitted);
-}
-
-/// Calls the SQL `function` for the row `target` of `pg_stat_activity`, as the viewer's role. That function checks the
-/// role's privileges.
-async fn signal_backend(
-    console: &Console,
-    viewer: &LoggedInUser,
-    function: &str,
-    target: &str,
-    noun: &str,
-) -> Result<(), ApiError> {
-    let query = format!("SELECT {function}((SELECT min(pid) FROM pg_stat_activity WHERE {target}))");
-    match queries::query_value(console, viewer, query).await?.as_str() {
-        "t" => Ok(()),
-        _ => Err(ApiError::bad_request(format!("That {noun} has ended, or its node does not answer."))),
-    }
 }

@@ -4,6 +4,7 @@
 //! ```text
 //!   request ── guard ── login ─┬─ views, charts   what PD and the nodes report; needs pg_monitor
 //!                              ├─ queries         SQL views and plans, in a session of the role (sql)
+//!                              ├─ insights        the findings and the history of waits (crate `diagnosis`)
 //!                              └─ actions         cancel by SQL; drain, split and move by the admin API, for superusers
 //!   snapshots, sampler         record the heat map, the events and the charts, also while no console is open
 //! ```
@@ -12,6 +13,7 @@
 
 mod actions;
 pub mod guard;
+mod insights;
 mod login;
 mod queries;
 pub mod replication_status;
@@ -137,6 +139,9 @@ pub fn start_recording(console: &Arc<Console>) {
     let collecting = console.clone();
     tasks.spawn_restartable("console collector", move || sampler::run_remote_collector(collecting.clone()));
 
+    let recorded = console.clone();
+    tasks.spawn_restartable("history of waits", move || insights::record_waits(recorded.clone()));
+
     let refreshed = console.clone();
     tasks.spawn_restartable("console snapshots", move || snapshots::run_refresh_loop(refreshed.clone()));
 }
@@ -158,6 +163,8 @@ pub fn router(console: Arc<Console>) -> Router {
         .route("/api/sizes", get(queries::get_sizes))
         .route("/api/sessions", get(queries::get_sessions))
         .route("/api/statements", get(queries::get_statements))
+        .route("/api/findings", get(insights::get_findings))
+        .route("/api/waits", get(insights::get_waits))
         .route("/api/usage", get(queries::get_usage))
         .route("/api/jobs", get(queries::get_jobs))
         .route("/api/replication", get(views::get_replication))

@@ -72,17 +72,22 @@ impl LoggedInUser {
     pub async fn catalog_at(&self, key: &[u8]) -> Result<CatalogSnapshot, ApiError> {
         let gateway = self.sql_node.gateway();
         let cluster = gateway.known_catalog();
-        let user = role_oid(gateway, &self.identity.user).ok_or_else(|| ApiError::forbidden("no such role"))?;
-
         let mut database = cluster.database(&self.identity.database)?.id;
         if let Some((_, storage_id, _)) = proto::keyspace::split_table_prefix(key)
-            && cluster.roles().is_superuser(user)
+            && self.is_admin()
         {
             let txn = gateway.client().begin().await.map_err(catalog::error::SqlError::from)?;
             let tables = catalog::store::tables_by_storage(&txn, &[storage_id]).await?;
             database = tables.get(&storage_id).map_or(database, |(owner, _)| *owner);
         }
 
+        self.catalog_of(database).await
+    }
+
+    /// Returns the catalog of a database as the user's role sees it.
+    pub async fn catalog_of(&self, database: u32) -> Result<CatalogSnapshot, ApiError> {
+        let gateway = self.sql_node.gateway();
+        let user = role_oid(gateway, &self.identity.user).ok_or_else(|| ApiError::forbidden("no such role"))?;
         let catalog = gateway.database_catalog(database).await?;
         let mut searched = catalog.searched().clone();
         searched.actor.user = user;

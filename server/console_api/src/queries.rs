@@ -24,8 +24,8 @@ const PLANNED_COMMANDS: [&str; 8] = ["select", "insert", "update", "delete", "me
 const STATEMENTS_MAX: usize = 50;
 
 /// The starts of a session and of its statement in `pg_stat_activity`, in µs since 1970.
-pub(super) const SESSION_US: &str = "(extract(epoch FROM backend_start) * 1000000)::int8";
-pub(super) const STATEMENT_US: &str = "(extract(epoch FROM query_start) * 1000000)::int8";
+const SESSION_US: &str = "(extract(epoch FROM backend_start) * 1000000)::int8";
+const STATEMENT_US: &str = "(extract(epoch FROM query_start) * 1000000)::int8";
 
 /// Returns the query for the list of sessions. Those that wait for a lock come first, then those in a transaction, so that the
 /// row limit only cuts off idle sessions.
@@ -55,7 +55,8 @@ const LOCK_WAITS: &str = "\
 /// The query for statement statistics. It returns `query_id` as text, because JavaScript's numbers have only 53 bits.
 const STATEMENTS: &str = "\
     SELECT query_id::text, role_oid::int8, database_oid::int8, pg_get_userbyid(role_oid) AS role, datname, query, calls, rows, \
-      total_ms, mean_ms, max_ms \
+      rows_read, total_ms, mean_ms, max_ms, \
+      ARRAY[cpu_ms, cpu_wait_ms, lock_ms, other_nodes_ms, raft_and_disk_ms, admission_ms, other_ms] AS cause_ms \
     FROM flaredb.statements LEFT JOIN pg_database d ON d.oid = database_oid";
 
 /// The query for the databases that accept connections, with their counters.
@@ -178,7 +179,8 @@ pub(super) async fn get_sessions(State(console): State<Arc<Console>>, viewer: Lo
 /// database contains `TEXT`.
 pub(super) async fn get_statements(State(console): State<Arc<Console>>, viewer: LoggedInUser, uri: Uri) -> Reply {
     let wanted = parameter::<String>(&uri, "order").unwrap_or_default();
-    let order = ["mean_ms", "calls", "rows"].into_iter().find(|column| *column == wanted).unwrap_or("total_ms");
+    let order =
+        ["mean_ms", "calls", "rows", "rows_read"].into_iter().find(|column| *column == wanted).unwrap_or("total_ms");
     let matches = matches_search("concat_ws(' ', query, role, datname)", &uri);
     let top = format!("SELECT * FROM ({STATEMENTS}) s WHERE {matches} ORDER BY {order} DESC LIMIT {STATEMENTS_MAX}");
     let query = format!("SELECT * FROM ({top}) t ORDER BY {order} DESC");

@@ -97,6 +97,7 @@ fn certificate_warnings(console: &Console) -> Vec<CertificateWarning> {
 pub(super) async fn run_local_sampler(console: Arc<Console>) {
     let cpu = cpu_probe(console.host.cpus);
     let mut before = CounterReading::read(&console, &cpu);
+    console.history.lock().complete_from_ms = console.now_ms();
     while console.host.sql_listener.phase() == Phase::Serving {
         SystemClock.sleep(Duration::from_millis(SAMPLE_MS - console.now_ms() % SAMPLE_MS)).await;
         let at_ms = (console.now_ms() + SAMPLE_MS / 2) / SAMPLE_MS * SAMPLE_MS;

@@ -9,7 +9,9 @@ use catalog::{
 };
 use futures::FutureExt;
 use gateway::{config::Startup, thread::SessionThread};
+use proto::wire::SignalRequest;
 use session::{Session, SqlNode, Step};
+use syntax::normalise;
 use tokio::{sync::oneshot, time::timeout};
 
 use super::reply::ApiError;
@@ -54,6 +56,8 @@ pub(super) enum ConsoleTask {
     /// Runs one of the console's own single-column queries. The search path is `pg_catalog`, so that a user's function
     /// cannot shadow a built-in one.
     Query(String),
+    /// Cancels a statement or ends a session. The result has one value if the signal's target exists.
+    Signal(SignalRequest),
     /// Gets the generic plan of a recorded statement with EXPLAIN. The statement's text is untrusted.
     Plan {
         statement: String,
@@ -71,10 +75,8 @@ pub(super) async fn run(
     work: ConsoleTask,
 ) -> Result<Vec<String>, ApiError> {
     let settings = match &work {
-        ConsoleTask::Plan { search_path, .. } => {
-            vec![("plan_cache_mode", "force_generic_plan"), ("search_path", search_path)]
-        }
-        ConsoleTask::Connect | ConsoleTask::Query(_) => vec![("search_path", "pg_catalog")],
+        ConsoleTask::Plan { search_path, .. } => vec![("search_path", search_path.as_str())],
+        ConsoleTask::Connect | ConsoleTask::Query(_) | ConsoleTask::Signal(_) => vec![("search_path", "pg_catalog")],
     };
     let startup = Startup {
         user: identity.user.clone(),
@@ -83,6 +85,8 @@ pub(super) async fn run(
         client_address: identity.address.to_string(),
         system_user: identity.system_user.clone(),
         is_internal: true,
+        // The viewer is that role, or a superuser.
+        admits_any_role: matches!(work, ConsoleTask::Plan { .. }),
         ..Startup::default()
     };
 
@@ -108,6 +112,9 @@ async fn run_in_session(sql_node: Arc<SqlNode>, startup: Startup, work: ConsoleT
         let result = match work {
             ConsoleTask::Connect => Ok(Vec::new()),
             ConsoleTask::Query(query) => query_values(&mut session, &query).await,
+            ConsoleTask::Signal(signal) => {
+                session.signal(signal).await.map(|exists| Vec::from_iter(exists.then(String::new)))
+            }
             ConsoleTask::Plan { statement, .. } => explain(&mut session, &statement).await,
         };
         session.close().await;
@@ -147,20 +154,13 @@ async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
 /// The text cannot smuggle in a second statement, because Parse refuses that. It cannot add ANALYZE, because it comes
 /// after EXPLAIN's option list. The transaction is also read-only, and is rolled back when the session closes.
 async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String>> {
-    prepare(session, &format!("EXPLAIN (ANALYZE false) {statement}")).await?;
+    prepare(session, &format!("EXPLAIN (GENERIC_PLAN) {}", normalise::with_casts(statement))).await?;
     query_values(session, "BEGIN READ ONLY").await?;
 
     let parameters = session.describe_statement(PREPARED_NAME).await?.param_oids.len();
     session.bind("", PREPARED_NAME, &[], vec![None; parameters], &[]).boxed().await?;
     session.execute("", 0, false).await?;
-    let mut lines = read_values(session).await?;
-    if parameters == 0 {
-        return Ok(lines);
-    }
-
-    // All parameters were bound to NULL, so the plan's lines about keys and regions are meaningless. Remove them.
-    lines.retain(|line| !["No keys", "Point: ", "Region "].iter().any(|start| line.trim_start().starts_with(start)));
-    Ok(lines)
+    read_values(session).await
 }
 
 /// Prepares a statement recorded in `flaredb.statements`, whose constants were replaced by untyped parameters.

@@ -8,10 +8,9 @@ use axum::{
     http::{StatusCode, Uri},
 };
 use catalog::{CatalogSnapshot, user_types};
-use proto::keyspace;
 use serde::Serialize;
 use serde_json::json;
-use table::codec::key_text::{HIDDEN, is_readable, shown_border, visible_part};
+use table::codec::key_text::{HIDDEN, shown_to_user, visible_part};
 use web_console::{
     RETENTION_MS,
     attention::{self, Finding, Severity},
@@ -95,13 +94,7 @@ pub(super) async fn find_region(State(console): State<Arc<Console>>, viewer: Log
 /// Formats a region boundary as `flaredb.regions` shows it, or in hexadecimal if the key belongs to no table of the
 /// viewer's catalog.
 fn format_boundary(catalog: &CatalogSnapshot, key: &[u8]) -> String {
-    let prefix = keyspace::split_table_prefix(key).filter(|(space, ..)| *space == keyspace::SQL_KEYSPACE);
-    match prefix.and_then(|(_, id, _)| catalog.table_with_storage(id)) {
-        Some(table) if key.len() <= keyspace::PREFIX_LEN => format!("start of {}", table.name),
-        Some(table) if is_readable(catalog, table, key) => shown_border(table, key),
-        Some(_) => HIDDEN.to_owned(),
-        None => hex::encode(visible_part(catalog, None, key)),
-    }
+    shown_to_user(catalog, key).unwrap_or_else(|| hex::encode(visible_part(catalog, None, key)))
 }
 
 /// `GET /api/heat_map`: returns the load on each region over the last hour.

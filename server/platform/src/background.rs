@@ -10,7 +10,10 @@
 //! thread has waited for a core ([`pause`]). With a free core there is no wait and no pause. `SCHED_IDLE` is not used,
 //! because it could starve a thread that holds a lock.
 
-use std::{cell::RefCell, fs::File, os::unix::fs::FileExt, sync::OnceLock, time::Duration};
+use std::{
+    cell::RefCell, collections::BTreeMap, fs::File, os::unix::fs::FileExt, path::PathBuf, sync::OnceLock,
+    time::Duration,
+};
 
 use raftstore::Instant;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -55,6 +58,29 @@ const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
 /// How long the calling thread has waited for a core since its start. Zero on other systems than Linux.
 pub fn thread_run_delay() -> Duration {
     File::open(SCHEDSTAT).ok().and_then(|file| SchedStats::read(&file)).unwrap_or_default().wait_time
+}
+
+/// Sums how long the threads of this process have waited for a core. Linux has no such sum, and forgets a thread that
+/// has ended.
+#[derive(Default)]
+pub struct ProcessRunDelay {
+    by_thread: BTreeMap<PathBuf, Duration>,
+    total: Duration,
+}
+
+impl ProcessRunDelay {
+    /// Returns the sum so far. A thread counts up to the last call before its end.
+    pub fn read(&mut self) -> Duration {
+        let before = std::mem::take(&mut self.by_thread);
+        for thread in std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten() {
+            let path = thread.path().join("schedstat");
+            if let Some(stats) = File::open(&path).ok().and_then(|file| SchedStats::read(&file)) {
+                self.total += stats.wait_time.saturating_sub(before.get(&path).copied().unwrap_or_default());
+                self.by_thread.insert(path, stats.wait_time);
+            }
+        }
+        self.total
+    }
 }
 
 /// Throttles the background scans of one thread. Each new pause is added after the previous one, so that many scans

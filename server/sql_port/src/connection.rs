@@ -567,6 +567,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                             if !std::mem::replace(&mut is_held, true) {
                                 self.hold_statement(batch.bytes())?;
                             }
+                            let _wait = kv::waits::begin(kv::waits::WaitEvent::ClientWrite);
                             self.stream.flush().await.map_err(|error| self.abandon_results(error))?;
                         }
                     }

@@ -212,12 +212,12 @@ impl SqlListener {
 
     /// Logs long lock waits of the sessions that have `log_lock_waits`, until draining starts.
     pub async fn log_lock_waits(self: Arc<Self>) {
-        let mut log = system::cluster::lock_waits::LockWaitLog::default();
+        let mut log = diagnosis::lock_waits::LockWaitLog::default();
         while self.phase() == Phase::Serving {
             if let Some(gateway) = self.gateway() {
                 log.poll(gateway).await;
             }
-            kv::Clock::sleep(&SystemClock, system::cluster::lock_waits::LockWaitLog::INTERVAL).await;
+            kv::Clock::sleep(&SystemClock, diagnosis::lock_waits::LockWaitLog::INTERVAL).await;
         }
     }
 

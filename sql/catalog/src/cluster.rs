@@ -64,6 +64,10 @@ pub enum View {
     Shortcuts,
     /// `flaredb.sessions`: the node on which each session runs.
     Sessions,
+    /// `flaredb.wait_history`: samples of what sessions have waited for.
+    WaitHistory,
+    /// `flaredb.findings`: the causes of slowness that the last minutes show.
+    Findings,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -86,7 +90,7 @@ pub enum View {
 
 impl View {
     /// The views of the schema `flaredb`, with their names.
-    pub const OWN: [(&str, View); 21] = [
+    pub const OWN: [(&str, View); 23] = [
         ("regions", View::Regions),
         ("region_peers", View::RegionPeers),
         ("placement", View::Placement),
@@ -108,6 +112,8 @@ impl View {
         ("paused_jobs", View::PausedJobs),
         ("shortcuts", View::Shortcuts),
         ("sessions", View::Sessions),
+        ("wait_history", View::WaitHistory),
+        ("findings", View::Findings),
     ];
 
     /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
@@ -186,6 +192,8 @@ impl View {
             }
             View::Sessions => &[("pid", Int4), ("store_id", Int8)],
             View::Backups => BACKUPS,
+            View::WaitHistory => WAIT_HISTORY,
+            View::Findings => FINDINGS,
             View::PausedJobs => &[("database", Text), ("cause", Text), ("resume_with", Text)],
             View::NamespaceGrants => {
                 &[("namespace", Text), ("grantee", Text), ("may_select", Bool), ("may_update", Bool)]
@@ -398,4 +406,46 @@ const STATEMENTS: &[ColumnSpec] = &[
     ("stddev_ms", Float8),
     ("search_path", Text),
     ("sequential_round_trips", Int8),
+    ("rows_read", Int8),
+    ("cpu_ms", Float8),
+    ("cpu_wait_ms", Float8),
+    ("lock_ms", Float8),
+    ("other_nodes_ms", Float8),
+    ("raft_and_disk_ms", Float8),
+    ("admission_ms", Float8),
+    ("other_ms", Float8),
+];
+
+const WAIT_HISTORY: &[ColumnSpec] = &[
+    ("sample_time", TimestampTz),
+    ("seconds", Float8),
+    ("store_id", Int8),
+    ("pid", Int4),
+    ("usename", Text),
+    ("datname", Text),
+    ("query_id", Int8),
+    ("query", Text),
+    ("cause", Text),
+    ("wait_event_type", Text),
+    ("wait_event", Text),
+    ("table_schema", Text),
+    ("table_name", Text),
+    ("row", Text),
+    ("blocking_transaction", Text),
+    ("blocking_pid", Int4),
+    ("blocking_query", Text),
+];
+
+const FINDINGS: &[ColumnSpec] = &[
+    ("kind", Text),
+    ("summary", Text),
+    ("evidence", Text),
+    ("advice", Text),
+    ("remedy", Text),
+    ("store_id", Int8),
+    ("table_schema", Text),
+    ("table_name", Text),
+    ("query_id", Int8),
+    ("query", Text),
+    ("last_seen", TimestampTz),
 ];

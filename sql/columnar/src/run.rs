@@ -186,11 +186,8 @@ impl ColumnarRun for PlanRun {
     }
 
     fn explain(&self) -> ColumnarOperator {
-        let top = explain::operators(&self.steps, self.has_started);
-        let Some(error) = &self.failure else { return top.unwrap_or_default() };
-        let name = "Row Executor".to_owned();
-        let detail = error.message.clone();
-        ColumnarOperator { name, detail, inputs: Vec::from_iter(top), ..ColumnarOperator::default() }
+        let failure = self.failure.as_ref().map(|error| error.message.clone());
+        ColumnarOperator { failure, ..explain::operators(&self.steps, self.has_started).unwrap_or_default() }
     }
 }
 

@@ -5,9 +5,17 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use catalog::{error::SqlResult, types::ColumnType};
+use kv::waits::{self, WaitEvent};
 use pg::{Runtime, Value};
-use planner::plan::{ColumnarRun, NodeKind, Plan};
-use table::{reader::Reader, spill::SpillSpace};
+use planner::{
+    index_advice::wasteful_scans,
+    plan::{ColumnarRun, NodeKind, Plan},
+};
+use table::{
+    counters::{SessionCounters, WastefulScan},
+    reader::Reader,
+    spill::SpillSpace,
+};
 
 use crate::{
     backend::Backend,
@@ -31,6 +39,24 @@ pub struct Executor {
     active_engine: ActiveEngine,
     /// The state that the operators share.
     pub state: ExecutionState,
+    /// It is dropped after `state`, whose scans count their rows when they end.
+    _scan_review: Option<ScanReview>,
+}
+
+/// When it is dropped, reports the scans of a plan that have read many rows for few.
+struct ScanReview {
+    plan: Arc<Plan>,
+    counters: Arc<SessionCounters>,
+    rows_read_before: u64,
+}
+
+impl Drop for ScanReview {
+    fn drop(&mut self) {
+        let rows_read = self.counters.rows_read() - self.rows_read_before;
+        if rows_read >= WastefulScan::MIN_ROWS && !std::thread::panicking() {
+            wasteful_scans(&self.plan, rows_read).into_iter().for_each(|scan| self.counters.record_wasteful_scan(scan));
+        }
+    }
 }
 
 /// What computes an executor's result.
@@ -61,6 +87,11 @@ impl Executor {
         demand: Demand,
     ) -> Self {
         let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
+        let scan_review = state.reader.session_counters().map(|counters| ScanReview {
+            plan: Arc::clone(&plan),
+            counters: Arc::clone(counters),
+            rows_read_before: counters.rows_read(),
+        });
         let root = OperatorInput::default();
         let source = ActiveEngine::Root;
         Executor {
@@ -70,6 +101,7 @@ impl Executor {
             backward_scannable_root: None,
             active_engine: source,
             state,
+            _scan_review: scan_review,
         }
     }
 
@@ -130,7 +162,7 @@ impl Executor {
         // The row plan is the fallback unless the engine starts.
         self.active_engine = ActiveEngine::RowPlan;
         if let Some(mut run) = operator::columnar::start_columnar_execution(scan, &mut execution, export)?
-            && execution.wait(run.start())?
+            && execution.wait(waits::during(WaitEvent::Columnar, run.start()))?
         {
             self.active_engine = ActiveEngine::Batches(run);
         }
@@ -145,7 +177,7 @@ impl Executor {
     /// Returns the next batch of the columnar engine with the types of its columns; `None` at the end.
     pub fn next_batch(&mut self, backend: &dyn Backend) -> SqlResult<Option<(RecordBatch, Vec<ColumnType>)>> {
         let ActiveEngine::Batches(run) = &mut self.active_engine else { return Ok(None) };
-        let batch = backend.wait(run.next_batch())??;
+        let batch = backend.wait(waits::during(WaitEvent::Columnar, run.next_batch()))??;
         Ok(batch.map(|batch| (batch, run.column_types().to_vec())))
     }
 

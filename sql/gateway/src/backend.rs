@@ -23,6 +23,7 @@ use catalog::{
     Database,
     error::{SqlError, SqlState},
 };
+use kv::waits::Timeline;
 use memory::Account;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -39,6 +40,7 @@ use crate::{
     table_locks::NoticeSink,
 };
 pub(crate) use activity::MigratableActivity;
+pub use activity::RunningStatement;
 pub use registry::Backends;
 pub(crate) use registry::pids_of;
 pub use slots::SlotClaim;
@@ -65,6 +67,8 @@ pub struct Backend {
     pub cancel: CancelToken,
     /// The session's resource group and quotas.
     pub resources: SessionResources,
+    /// What the session waits for, and the times of its statement.
+    pub timeline: Arc<Timeline>,
     client: ClientConnection,
     /// When the session began, in microseconds since 1970 UTC.
     pub started_us: u64,
@@ -121,6 +125,7 @@ impl Backend {
             cancel: CancelToken::with_account(Account::of_session(Arc::clone(resources.memory()))),
             inbox: (Mutex::new(NotificationQueue::new(resources.memory())), Notify::new()),
             resources,
+            timeline: Arc::default(),
             client: ClientConnection {
                 address: startup.client_address.clone(),
                 server_address: startup.server_address.clone(),

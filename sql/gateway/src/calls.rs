@@ -15,7 +15,10 @@ const CALL_BACK_WAIT: Duration = Duration::from_millis(500);
 
 impl Gateway {
     /// Returns this node's rows of `flaredb.usage`.
-    fn usage(&self) -> Vec<GroupUsage> {
+    async fn usage(&self) -> Vec<GroupUsage> {
+        if let Some(catalog) = self.catalog.get() {
+            self.resource_groups.measure_for_usage(&self.config, catalog).await;
+        }
         self.charge_catalogs();
         let store_id = self.client().local_store().unwrap_or_default().0;
         let backends = self.backends.all();
@@ -89,7 +92,12 @@ impl kv::GatewayService for Gateway {
             Some(Body::Counters(request)) => {
                 self.backends.flush_session_times(self.counters(), self.now_us());
                 let counters = self.node_counters().of(request.database_id).list(&request.object_ids);
-                GatewayResponse { counters, ..GatewayResponse::default() }
+                let reset_us = self.counters().get(Counter::ResetTime, request.database_id);
+                GatewayResponse {
+                    counters,
+                    counted_since_us: reset_us.max(self.started_us()),
+                    ..GatewayResponse::default()
+                }
             }
             Some(Body::Statements(request)) => {
                 GatewayResponse { statements: self.statements().answer(&request), ..GatewayResponse::default() }
@@ -108,7 +116,7 @@ impl kv::GatewayService for Gateway {
                 }
                 GatewayResponse::default()
             }
-            Some(Body::Usage(_)) => GatewayResponse { usage: self.usage(), ..GatewayResponse::default() },
+            Some(Body::Usage(_)) => GatewayResponse { usage: self.usage().await, ..GatewayResponse::default() },
             Some(Body::ListTasks(_)) => GatewayResponse { tasks: self.standing_tasks(), ..GatewayResponse::default() },
             Some(Body::ListShortcuts(_)) => {
                 let shortcuts = self.client().shortcuts().statuses(self.client().local_store().unwrap_or_default());

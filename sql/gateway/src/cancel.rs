@@ -4,7 +4,7 @@ use std::{
     pin::pin,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicI32, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -15,10 +15,12 @@ use futures::{
     channel::oneshot,
     future::{Either, select},
 };
-use kv::{Clock, Instant};
+use kv::{
+    Clock, Instant,
+    waits::{self, WaitEvent},
+};
 use memory::{Account, ThreadUsage};
 use parking_lot::Mutex;
-use proto::wire::AdmissionWait;
 use tokio::sync::Notify;
 
 use crate::config::GatewayConfig;
@@ -116,7 +118,7 @@ impl StatementGuard {
     pub(crate) fn await_memory(&self, more: usize) -> MemoryWait {
         let StatementGuard { cancel, clock, .. } = self.clone();
         Box::pin(async move {
-            let _wait = cancel.report_wait(AdmissionWait::Memory);
+            let _wait = waits::begin(WaitEvent::Memory);
             while !cancel.memory().request(more, clock.now().0)? {
                 clock.sleep(cancel.memory().retry_pause()).await;
             }
@@ -126,15 +128,6 @@ impl StatementGuard {
 }
 
 pub(crate) type MemoryWait = futures::future::BoxFuture<'static, SqlResult<()>>;
-
-/// Shows a wait in `pg_stat_activity` until it is dropped.
-pub(crate) struct WaitEventGuard<'a>(&'a AtomicI32);
-
-impl Drop for WaitEventGuard<'_> {
-    fn drop(&mut self) {
-        self.0.store(AdmissionWait::None.into(), Ordering::Relaxed);
-    }
-}
 
 /// Returns the error 57014 of `statement_timeout`.
 pub fn statement_timeout_error() -> SqlError {
@@ -153,8 +146,6 @@ struct CancelState {
     closing: AtomicBool,
     wake: Notify,
     memory: Account,
-    /// The resource (CPU or memory) that the statement is waiting for, as the integer value of an [`AdmissionWait`].
-    admission_wait: AtomicI32,
     /// Set while the timer of `transaction_timeout` runs, with the time at which it expires. Dropping the sender stops it.
     transaction_timer: Mutex<Option<(Instant, oneshot::Sender<()>)>>,
 }
@@ -171,15 +162,6 @@ impl CancelToken {
     /// Returns the memory account of the session's transaction.
     pub fn memory(&self) -> &Account {
         &self.0.memory
-    }
-    /// Returns the resource (CPU or memory) that the statement is waiting for, as the integer value of an
-    /// [`AdmissionWait`].
-    pub(crate) fn admission_wait(&self) -> i32 {
-        self.0.admission_wait.load(Ordering::Relaxed)
-    }
-    pub(crate) fn report_wait(&self, wait: AdmissionWait) -> WaitEventGuard<'_> {
-        self.0.admission_wait.store(wait.into(), Ordering::Relaxed);
-        WaitEventGuard(&self.0.admission_wait)
     }
     /// Asks the running statement to end with 57014. Without one it does nothing.
     pub fn cancel(&self) {

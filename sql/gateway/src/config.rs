@@ -56,6 +56,8 @@ pub struct Startup {
     pub is_subscription_worker: bool,
     /// Whether the session runs FlareDB's own statements, such as the console's. `pg_stat_statements` omits them.
     pub is_internal: bool,
+    /// Whether the session is opened for a role that need not be able to log in, as the console does to plan its statements.
+    pub admits_any_role: bool,
     /// How the client has proved its identity, as `METHOD:IDENTITY`; `None` if it was trusted.
     pub system_user: Option<String>,
 }

@@ -15,6 +15,7 @@
 //! | [`login`] | login rules and password verifiers |
 //! | [`thread`] | the threads that run sessions, and admission control |
 //! | [`resources`] | the CPU shares and the quotas of databases and roles |
+//! | [`statement_statistics`], [`observations`] | what statements have cost, and what they show about their tables |
 //! | [`jobs`] | durable jobs: background work that outlives its node |
 //! | [`launcher`] | the loop of `pg_cron` and of subscriptions |
 //! | [`garbage`], [`past`] | deleting the data of failed loads, and that of dropped tables once it has expired |
@@ -39,6 +40,7 @@ pub mod login;
 pub mod migration;
 pub mod notification;
 pub mod notify;
+pub mod observations;
 pub mod past;
 pub mod placement;
 pub mod prepared;
@@ -90,6 +92,7 @@ use self::{
     garbage::GarbageQueue,
     jobs::Jobs,
     notify::Channels,
+    observations::Observations,
     prepared::PreparedTransactions,
     resources::ResourceGroups,
     seen_catalogs::SeenCatalogs,
@@ -132,6 +135,7 @@ pub struct Gateway {
     sequence_pools: Arc<Pools>,
     statistics: Arc<Statistics>,
     counters: (Arc<NodeCounters>, Statements),
+    observations: Arc<Observations>,
     backends: Arc<Backends>,
     resource_groups: Arc<ResourceGroups>,
     notify_channels: Arc<Channels>,
@@ -142,7 +146,7 @@ pub struct Gateway {
 }
 
 impl_auto_traits!(Send, Sync for Gateway {
-    config, catalog, seen_catalogs, id_allocators, garbage, sequence_pools, statistics, counters, backends,
+    config, catalog, seen_catalogs, id_allocators, garbage, sequence_pools, statistics, counters, observations, backends,
     resource_groups, notify_channels, jobs, started_us, client_access, injected_bug,
 });
 
@@ -188,6 +192,7 @@ impl Gateway {
             },
             garbage: Default::default(),
             sequence_pools: pools,
+            observations: Arc::default(),
             backends: Arc::default(),
             resource_groups: Arc::default(),
             notify_channels: channels,
@@ -390,6 +395,10 @@ impl Gateway {
     /// Returns the execution statistics of the statements that ran on this node.
     pub fn statements(&self) -> &Statements {
         &self.counters.1
+    }
+    /// Returns what this node's statements have shown about their tables.
+    pub fn observations(&self) -> &Observations {
+        &self.observations
     }
     /// Locks and returns the queue of dropped tables and indexes whose keys await deletion.
     pub fn garbage(&self) -> parking_lot::MutexGuard<'_, GarbageQueue> {

@@ -96,7 +96,7 @@ impl Gateway {
         if secret.is_empty() {
             return;
         }
-        if let Err(error) = self.signal(SignalRequest { pid, terminate: false, secret }).await {
+        if let Err(error) = self.signal(SignalRequest { pid, secret, ..SignalRequest::default() }).await {
             tracing::warn!(pid, %error, "a cancel request was not passed on");
         }
     }

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, hash::Hash, num::NonZeroUsize, time::Duration};
 
 use catalog::error::SqlResult;
+use kv::waits::Times;
 use lru::LruCache;
 use parking_lot::Mutex;
 use proto::wire::{StatementStatus, StatementsRequest, gateway_request::Body};
@@ -47,8 +48,12 @@ impl StatementKey {
 pub struct Run {
     /// The number of rows that the statement returned or changed.
     pub rows: u64,
+    /// The number of rows that its scans have read.
+    pub rows_read: u64,
     /// The time from the statement's start to its end.
     pub time: Duration,
+    /// That time by cause.
+    pub times: Times,
     /// The round trips on the critical path; see `kv::critical_path`.
     pub sequential_round_trips: u64,
     /// When the run ended, in microseconds since 1970 UTC.
@@ -61,6 +66,8 @@ impl Run {
         StatementStatus {
             calls: 1,
             rows: self.rows,
+            rows_read: self.rows_read,
+            times: Some(self.times.into()),
             sequential_round_trips: self.sequential_round_trips,
             mean_ms: ms,
             min_ms: ms,
@@ -193,6 +200,10 @@ fn merge(status: &mut StatementStatus, more: &StatementStatus) {
     status.last_call_us = status.last_call_us.max(more.last_call_us);
     status.calls += more.calls;
     status.rows += more.rows;
+    status.rows_read += more.rows_read;
+    let mut times = Times::from(status.times.unwrap_or_default());
+    times += more.times.unwrap_or_default().into();
+    status.times = Some(times.into());
     status.sequential_round_trips += more.sequential_round_trips;
 }
 
@@ -201,7 +212,9 @@ mod tests {
     use super::*;
 
     fn run(ms: u64) -> Run {
-        Run { rows: 3, time: Duration::from_millis(ms), sequential_round_trips: 2, end_us: 0 }
+        let mut times = Times::default();
+        times[kv::waits::Cause::Lock] = ms;
+        Run { rows: 3, rows_read: 5, times, time: Duration::from_millis(ms), sequential_round_trips: 2, end_us: 0 }
     }
 
     #[test]
@@ -220,7 +233,7 @@ mod tests {
             [status.min_ms, status.mean_ms, status.max_ms, status.squares].map(f64::round),
             [2.0, 5.0, 9.0, 26.0]
         );
-        assert_eq!(status.sequential_round_trips, 6);
+        assert_eq!((status.sequential_round_trips, status.rows_read, status.times.unwrap().lock), (6, 15, 15));
 
         of_role(10, true);
         assert_eq!(Vec::from_iter(of_role(0, false).iter().map(|left| left.role_oid)), [11]);

@@ -14,7 +14,7 @@ use catalog::{CatalogSnapshot, LeasedCatalog, descriptor::TableDescriptor};
 use proto::{placement::REPORTED_TABLES_MAX, wire::TableLoad};
 use table::counters::NodeCounters;
 
-use crate::config::GatewayConfig;
+use crate::{config::GatewayConfig, observations::Observations};
 
 /// The interval between two reports. PD forgets a report after three of them.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
@@ -104,7 +104,12 @@ fn connected_tables(catalog: &CatalogSnapshot, start: &TableDescriptor) -> BTree
 }
 
 /// Reports the gateway's loads to PD until the node stops.
-pub(crate) async fn report_forever(config: GatewayConfig, catalog: Arc<LeasedCatalog>, counters: Arc<NodeCounters>) {
+pub(crate) async fn report_forever(
+    config: GatewayConfig,
+    catalog: Arc<LeasedCatalog>,
+    counters: Arc<NodeCounters>,
+    observations: Arc<Observations>,
+) {
     let mut loads = TableLoads::default();
     let mut components = BTreeMap::<u32, ConnectedComponents>::new();
     let mut counted_at = config.clock.now();
@@ -118,13 +123,10 @@ pub(crate) async fn report_forever(config: GatewayConfig, catalog: Arc<LeasedCat
         components.retain(|database, _| catalog.is_loaded(*database));
         for database in catalog.loaded_databases() {
             let components = components.entry(database.database_id()).or_default();
-            add_database(
-                &mut loads,
-                components,
-                &database,
-                counters.of(database.database_id()).take_accesses(),
-                minutes,
-            );
+            let accesses = counters.of(database.database_id()).take_accesses();
+            let written = accesses.iter().filter(|(_, all, reads)| all > reads);
+            observations.record_writes(written.map(|(oid, ..)| database.relation_id(*oid)));
+            add_database(&mut loads, components, &database, accesses, minutes);
         }
 
         let tables = loads.report();

@@ -29,7 +29,9 @@ impl Gateway {
         let config = self.config.clone();
         let leased = Arc::clone(catalog);
         let counters = Arc::clone(&self.counters.0);
-        let report = move || table_loads::report_forever(config.clone(), leased.clone(), counters.clone());
+        let observations = Arc::clone(&self.observations);
+        let report =
+            move || table_loads::report_forever(config.clone(), leased.clone(), counters.clone(), observations.clone());
         spawn.spawn_restartable("table loads", report);
     }
 

@@ -14,7 +14,10 @@ use catalog::{
     table_locks::{Mode, Modes, record},
 };
 use futures::future::{Either, select};
-use kv::Txn;
+use kv::{
+    Txn,
+    waits::{self, WaitEvent},
+};
 use proto::{Timestamp, wire::TableUse};
 
 use crate::{
@@ -165,6 +168,7 @@ impl Gateway {
             }
 
             let in_the_way = writers.transactions();
+            let _wait = waits::begin_lock(WaitEvent::Relation, &key, in_the_way.first().copied().unwrap_or_default());
             let behind = async {
                 match waiter.filter(|_| !in_the_way.is_empty()) {
                     Some(txn) => txn.wait_behind(&key, &in_the_way, &request.label).await,

@@ -25,6 +25,7 @@ mod deferred_columns;
 pub mod explain;
 mod expression;
 mod finalize;
+pub mod index_advice;
 pub mod join;
 mod logical;
 mod modify;

@@ -22,6 +22,11 @@ pub struct Function {
 }
 
 impl Function {
+    /// Returns whether this is an operator `=`.
+    pub fn is_equality(&self) -> bool {
+        self.builtin.name == "="
+    }
+
     /// The operator that PostgreSQL chooses for these operands. `None` when there is no such operator, or several.
     pub fn operator(name: &'static str, operands: &[PgType]) -> Option<Function> {
         let builtin = analyzer::builtin_operator(name, &Vec::from_iter(operands.iter().map(|operand| operand.oid())))?;

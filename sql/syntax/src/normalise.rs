@@ -126,7 +126,7 @@ pub fn with_parameters(sql: &str) -> String {
     let mut number = 0_u64;
     loop {
         match scanner.next() {
-            Some(Some(token)) if constants.is_constant(&token, sql) => literals.push(token),
+            Some(Some(token)) if constants.classify(&token, sql) == TokenKind::Constant => literals.push(token),
             Some(Some(token)) => {
                 let parameter =
                     sql.get(token.start..token.end).and_then(|text| text.strip_prefix('$')?.parse::<u32>().ok());
@@ -146,28 +146,84 @@ pub fn with_parameters(sql: &str) -> String {
     text + &sql[copied..]
 }
 
-/// Returns the query id of a statement: a hash of its tokens, in which all literals and parameters count as the same.
+/// Turns each `interval $1` of a result of [`with_parameters`] into `$1::interval`, which can be parsed, and does the same
+/// for the other types whose names often precede a string.
+pub fn with_casts(sql: &str) -> String {
+    const TYPES: [&str; 12] = [
+        "date",
+        "time",
+        "timetz",
+        "timestamp",
+        "timestamptz",
+        "interval",
+        "json",
+        "jsonb",
+        "uuid",
+        "text",
+        "numeric",
+        "inet",
+    ];
+
+    let mut scanner = Scanner { bytes: sql.as_bytes(), position: 0 };
+    let mut text = String::with_capacity(sql.len());
+    let mut copied = 0;
+    let mut previous: Option<Token> = None;
+    while let Some(Some(token)) = scanner.next() {
+        let word = sql.get(token.start..token.end).unwrap_or_default();
+        if is_blank_or_comment(word.as_bytes()) {
+            continue;
+        }
+
+        let is_parameter = word.strip_prefix('$').is_some_and(|number| number.parse::<u32>().is_ok());
+        if let Some(before) = previous.filter(|_| is_parameter)
+            && let Some(name) = sql.get(before.start..before.end)
+            && TYPES.iter().any(|known| known.eq_ignore_ascii_case(name))
+        {
+            text.extend([&sql[copied..before.start], word, "::", name]);
+            copied = token.end;
+        }
+        previous = Some(token);
+    }
+    text + &sql[copied..]
+}
+
+/// The ids under which advice for a statement may be stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueryIds {
+    /// See [`query_id`].
+    pub current: i64,
+    /// The id that release 0.2 gave, in which positions counted as constants. It differs only if there are any.
+    pub without_positions: i64,
+}
+
+/// Returns the query id of a statement: a hash of its tokens, in which all constants and parameters count as the same.
 /// Blanks, comments, semicolons, the case of unquoted words, and the sign of a number after a comparison, a comma or an
-/// opening parenthesis make no difference. The dollar-quoted code of DO or of a function counts by its text.
+/// opening parenthesis make no difference. The dollar-quoted code of DO or of a function counts by its text, and so does
+/// a position, as in `ORDER BY 2`.
 ///
 /// Stashed advice is stored under this id, so it must stay the same in every release. The hash is 64-bit FNV-1a.
 pub fn query_id(sql: &str) -> i64 {
+    query_ids(sql).current
+}
+
+/// Returns the ids under which advice for a statement may be stored.
+pub fn query_ids(sql: &str) -> QueryIds {
     const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0100_0000_01b3;
 
     let bytes = sql.as_bytes();
     let mut scanner = Scanner { bytes, position: 0 };
     let mut constants = ConstantFinder::default();
-    let mut hash = OFFSET_BASIS;
+    let mut hashes = [OFFSET_BASIS; 2];
     let mut expects_operand = false;
     while scanner.position < bytes.len() {
         let start = scanner.position;
-        let is_literal = scanner.next().flatten().is_some_and(|token| constants.is_constant(&token, sql));
+        let kind = scanner.next().flatten().map_or(TokenKind::Other, |token| constants.classify(&token, sql));
         // The scanner stops at a `?`, and in a quotation that does not end.
         scanner.position = scanner.position.clamp(start + 1, bytes.len());
 
         let token: &[u8] = match &bytes[start..scanner.position] {
-            _ if is_literal => b"$",
+            _ if kind == TokenKind::Constant => b"$",
             [b'$', digit, ..] if digit.is_ascii_digit() => b"$",
             [b'-', b'-', ..] | [b'/', b'*', ..] | [b';'] => continue,
             [b'-'] if expects_operand && scanner.peek(0).is_ascii_digit() => continue,
@@ -177,11 +233,23 @@ pub fn query_id(sql: &str) -> i64 {
         expects_operand = matches!(token, [b'=' | b'<' | b'>' | b',' | b'(']);
 
         let is_word = token.iter().all(|byte| is_word_byte(*byte));
-        for byte in token.iter().chain(&[0]) {
-            hash = (hash ^ u64::from(if is_word { byte.to_ascii_lowercase() } else { *byte })).wrapping_mul(PRIME);
+        for (hash, token) in hashes.iter_mut().zip([token, if kind == TokenKind::Position { b"$" } else { token }]) {
+            for byte in token.iter().chain(&[0]) {
+                let byte = if is_word { byte.to_ascii_lowercase() } else { *byte };
+                *hash = (*hash ^ u64::from(byte)).wrapping_mul(PRIME);
+            }
         }
     }
-    hash.cast_signed()
+    let [current, without_positions] = hashes.map(u64::cast_signed);
+    QueryIds { current, without_positions }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TokenKind {
+    Constant,
+    /// An integer that stands for a column of the result.
+    Position,
+    Other,
 }
 
 struct Token {
@@ -197,28 +265,75 @@ struct ConstantFinder {
     is_do_block: Option<bool>,
     /// Whether the previous token was AS, after which a string is the body of a function.
     follows_as: bool,
+    positions: PositionFinder,
+}
+
+/// Finds the items of ORDER BY and GROUP BY that are only an integer. It must see all tokens but blanks and comments.
+#[derive(Default)]
+struct PositionFinder {
+    /// The number of open parentheses and brackets.
+    depth: usize,
+    /// The depth of each list of items that has not ended.
+    lists: Vec<usize>,
+    follows_order_or_group: bool,
+    starts_item: bool,
+}
+
+impl PositionFinder {
+    /// The words that end a list of items.
+    const ENDS: [&str; 11] =
+        ["limit", "offset", "fetch", "for", "having", "window", "union", "intersect", "except", "on", "returning"];
+
+    /// Returns whether the token `text`, which `rest` follows, is a position.
+    fn is_position(&mut self, text: &[u8], rest: &[u8]) -> bool {
+        let is = |word: &str| text.eq_ignore_ascii_case(word.as_bytes());
+        let ends_item =
+            || rest.trim_ascii_start().first().is_none_or(|next| b",);".contains(next) || is_word_start(*next));
+        let is_position = self.starts_item && text.iter().all(u8::is_ascii_digit) && ends_item();
+
+        let is_in_list = self.lists.last() == Some(&self.depth);
+        let begins_list = self.follows_order_or_group && is("by");
+        if is_in_list && (begins_list || matches!(text, b")" | b"]" | b";") || Self::ENDS.into_iter().any(is)) {
+            self.lists.pop();
+        }
+        match text {
+            b"(" | b"[" => self.depth += 1,
+            b")" | b"]" => self.depth = self.depth.saturating_sub(1),
+            _ if begins_list => self.lists.push(self.depth),
+            _ => {}
+        }
+
+        self.starts_item = begins_list || (is_in_list && text == b",");
+        self.follows_order_or_group = is("order") || is("group");
+        is_position
+    }
 }
 
 impl ConstantFinder {
-    /// Returns whether this token of `sql` is a literal, a prefixed string, or a dollar-quoted string that is not code.
-    /// Drivers write `E'…'` only for the values that have a backslash.
-    fn is_constant(&mut self, token: &Token, sql: &str) -> bool {
+    /// Classifies a token of `sql`. A constant is a literal, a prefixed string, or a dollar-quoted string that is not
+    /// code. Drivers write `E'…'` only for the values that have a backslash.
+    fn classify(&mut self, token: &Token, sql: &str) -> TokenKind {
         let bytes = sql.as_bytes();
         let text = bytes.get(token.start..token.end).unwrap_or_default();
         if is_blank_or_comment(text) {
-            return false;
+            return TokenKind::Other;
         }
 
         let is_do_block = *self.is_do_block.get_or_insert_with(|| text.eq_ignore_ascii_case(b"do"));
         let is_code = is_do_block || self.follows_as;
         self.follows_as = text.eq_ignore_ascii_case(b"as");
 
-        match text {
+        if self.positions.is_position(text, &bytes[token.end..]) {
+            return TokenKind::Position;
+        }
+
+        let is_constant = match text {
             // A dollar sign directly after a word continues that identifier.
             [b'$', .., b'$'] => !is_code && !bytes[..token.start].last().copied().is_some_and(is_word_byte),
             [first, .., b'\''] if is_word_start(*first) => true,
             _ => token.literal.is_some(),
-        }
+        };
+        if is_constant { TokenKind::Constant } else { TokenKind::Other }
     }
 }
 
@@ -444,6 +559,36 @@ mod tests {
         assert_ne!(id("c -2"), id("c 2"));
         assert_ne!(id("-c"), id("c"));
         assert_eq!(with_parameters("SELECT $1, E'secret', 2"), "SELECT $1, $2, $3");
+    }
+
+    #[test]
+    fn a_typed_constant_becomes_a_cast() {
+        let recorded =
+            with_parameters("SELECT date, 'date $1' WHERE at > DATE '2020-01-01' - interval /* c */ '1' day");
+        assert_eq!(with_casts(&recorded), "SELECT date, $1 WHERE at > $2::DATE - $3::interval day");
+    }
+
+    #[test]
+    fn a_position_is_no_constant() {
+        for (sql, shown) in [
+            (
+                "SELECT a, 7 FROM t GROUP BY 1, f(2, 3) ORDER BY 2 DESC, 1 LIMIT 5",
+                "SELECT a, $1 FROM t GROUP BY 1, f($2, $3) ORDER BY 2 DESC, 1 LIMIT $4",
+            ),
+            (
+                "SELECT (SELECT a FROM t ORDER BY 1), 2 ORDER BY 1 + a, ARRAY[3, 4]",
+                "SELECT (SELECT a FROM t ORDER BY 1), $1 ORDER BY $2 + a, ARRAY[$3, $4]",
+            ),
+            ("SELECT a FROM t GROUP BY 1 UNION SELECT 2, 3", "SELECT a FROM t GROUP BY 1 UNION SELECT $1, $2"),
+        ] {
+            assert_eq!(with_parameters(sql), shown);
+            assert_eq!(query_id(sql), query_id(shown));
+        }
+
+        let [first, second, unknown] =
+            ["1", "2", "$1"].map(|item| query_ids(&format!("SELECT a, b FROM t ORDER BY {item}")));
+        assert_ne!(first.current, second.current);
+        assert_eq!([first.without_positions, second.without_positions], [unknown.current; 2]);
     }
 
     #[test]

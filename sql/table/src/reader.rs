@@ -50,6 +50,10 @@ impl Reader {
     pub fn scan_counter(&self, oid: u32) -> Option<ScanCounter> {
         self.counters.scan_counter(oid)
     }
+    /// Returns the counters of the statement's session.
+    pub fn counters(&self) -> &Arc<SessionCounters> {
+        &self.counters
+    }
     /// Counts rows that were written to a table.
     pub fn wrote(&self, counter: Counter, table: &TableDescriptor, rows: usize) {
         self.counters.wrote(counter, table, rows as u64);

@@ -42,6 +42,7 @@ use crate::{
     concurrency::conflicts::commit_ts_upper_bound,
     error::KeyErrorClass,
     planted::Planted,
+    waits::{self, WaitEvent},
 };
 
 /// Maximum bytes of mutations in one request, so that its Raft log entry does not delay later entries for long.
@@ -329,6 +330,7 @@ impl CommitDriver {
         if repeat.count > 0 {
             let inner = &self.params.client.inner;
             let pause = Backoff::ROUTING.pause_before_retry(repeat.count, &inner.jitter).max(repeat.least);
+            let _wait = waits::begin(WaitEvent::Retry);
             inner.clock.sleep(pause).await;
         }
     }

@@ -20,6 +20,7 @@ use crate::{
         write::buffer::{BufferLookup, NEWEST_GENERATION},
     },
     runtime::critical_path::PathMark,
+    waits::{self, WaitEvent},
 };
 
 /// How long a release follows locks that may have moved. A planned move takes far less, and a statement may be waiting.
@@ -175,6 +176,7 @@ impl Client {
         if let Some(release) = self.start_lock_release(start_ts, released, downgrade) {
             // The wait counts as a round trip on the statement's critical path, unless only this node's store is asked.
             let mark = PathMark::now();
+            let _wait = waits::begin(WaitEvent::Store);
             release.await;
             mark.record(u64::from(is_remote));
         }

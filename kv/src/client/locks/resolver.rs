@@ -30,6 +30,7 @@ use crate::{
     },
     error::KeyErrorClass,
     planted::Planted,
+    waits::{self, WaitEvent},
 };
 
 /// How many locks of a transaction are resolved together when an operation on many keys finds one of them.
@@ -137,6 +138,7 @@ impl Client {
                     Err(Error::Conflict { key: lock.key.clone() })
                 }
                 TxnOutcome::Alive(_) | TxnOutcome::Absent => {
+                    let _wait = waits::begin_lock(WaitEvent::Transaction, &lock.key, Timestamp(lock.start_ts));
                     self.back_off(&mut wait.backoff, Duration::ZERO, deadline, &reason()).await
                 }
             }

@@ -36,6 +36,7 @@ use crate::{
     },
     planted::Planted,
     protocol::MAX_BARRIER_REGIONS,
+    waits::{self, WaitEvent},
 };
 
 /// A range with more regions than this is left out of a barrier, because a short statement reads few of them.
@@ -125,7 +126,7 @@ impl ReadBarrier {
         request: Body,
         deadline: Deadline,
     ) -> Option<Reply> {
-        let answer = self.read_index_future_for(client, ts, route)?.await;
+        let answer = waits::during(WaitEvent::Store, self.read_index_future_for(client, ts, route)?).await;
         client.shortcuts().record_try(Shortcut::ReadBarrier);
         if let Some(index) = usable_read_index(&answer, route, |key| request_may_read_key(&request, key))
             && let Some(reply) = client.read_follower_at_index(route, index, request, Vec::new(), deadline).await

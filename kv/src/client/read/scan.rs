@@ -22,6 +22,7 @@ use crate::{
         write::buffer::BufferLookup,
     },
     error::KeyErrorClass,
+    waits::{self, WaitEvent},
 };
 
 /// The key range and the options of a scan.
@@ -155,7 +156,7 @@ impl Scan {
             }
 
             let fetched = match self.prefetched_page.take() {
-                Some(prefetch) => match prefetch.await {
+                Some(prefetch) => match waits::during(WaitEvent::ReadAhead, prefetch).await {
                     Ok(fetched) => fetched?,
                     Err(oneshot::Canceled) => return Err(Error::Unavailable("this node is stopping".into())),
                 },

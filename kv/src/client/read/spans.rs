@@ -29,6 +29,7 @@ use crate::{
     },
     error::KeyErrorClass,
     storage::packed,
+    waits::{self, WaitEvent},
 };
 
 /// Maximum number of spans in one request. Bounds how long a store works for one caller.
@@ -131,7 +132,9 @@ impl Txn {
         };
 
         self.inner.client.inner.spawner.spawn_bulk(task.boxed());
-        receive.map(|page| page.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()
+        waits::during(WaitEvent::ReadAhead, receive)
+            .map(|page| page.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into()))))
+            .boxed()
     }
 
     /// Merges the transaction's buffered writes into a page of rows from a store. In a serializable transaction, also

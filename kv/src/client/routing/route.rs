@@ -13,7 +13,11 @@ use super::{
     backoff::Backoff,
     region_map::{RetryDecision, Route},
 };
-use crate::{Client, Error, Reply, RpcError, Shortcut, error::KeyErrorClass};
+use crate::{
+    Client, Error, Reply, RpcError, Shortcut,
+    error::KeyErrorClass,
+    waits::{self, WaitEvent},
+};
 
 /// The replicas that a transaction reads from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,6 +103,7 @@ impl Client {
                 self.inner.config.operation_timeout
             )));
         }
+        let _wait = waits::begin(WaitEvent::Retry);
         self.inner.clock.sleep(pause).await;
         Ok(())
     }
@@ -401,7 +406,8 @@ impl Client {
         match attempt {
             AttemptOutcome::Answer(reply) => Ok(Some(reply)),
             AttemptOutcome::Again { pause: None, .. } => Ok(None),
-            AttemptOutcome::Again { pause: Some(min_pause), why, .. } => {
+            AttemptOutcome::Again { pause: Some(min_pause), why, is_throttled } => {
+                let _wait = is_throttled.then(|| waits::begin(WaitEvent::FlowControl));
                 self.back_off(backoff, min_pause, deadline, &why).await?;
                 Ok(None)
             }

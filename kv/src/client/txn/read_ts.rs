@@ -6,7 +6,11 @@ use std::sync::Arc;
 use proto::Timestamp;
 use tokio::sync::OnceCell;
 
-use crate::{Client, Error, runtime::critical_path::PathMark};
+use crate::{
+    Client, Error,
+    runtime::critical_path::PathMark,
+    waits::{self, WaitEvent},
+};
 
 /// A read timestamp. Clones share it.
 #[derive(Clone, Debug)]
@@ -44,6 +48,8 @@ impl LazyReadTs {
 
     /// Returns the timestamp, and fetches it from PD on first use.
     pub(crate) async fn get_or_fetch(&self, client: &Client) -> Result<Timestamp, Error> {
+        let is_prefetching = self.prefetch_critical_path_start.is_some() && !self.ts.initialized();
+        let _wait = is_prefetching.then(|| waits::begin(WaitEvent::Timestamp));
         let ts = self.ts.get_or_try_init(|| client.timestamp()).await?;
         if let Some(mark) = &self.prefetch_critical_path_start {
             mark.record(1);

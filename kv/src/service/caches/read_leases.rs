@@ -33,6 +33,7 @@ use crate::{
     protocol::READ_LEASE_DURATION,
     service::{request::RequestContext, state::SharedServiceState},
     storage::mvcc::Reader,
+    waits::WaitEvent,
 };
 
 /// How long a store honours a lease: [`READ_LEASE_DURATION`] and the allowance for drift.
@@ -207,7 +208,7 @@ impl RequestContext<'_> {
             }
             // A timer may round a very short pause down to none.
             let timer = self.inner.clock.sleep(remaining.max(Duration::from_millis(1)));
-            self.await_with_deadline("waiting for read leases", timer).await?;
+            self.await_with_deadline(WaitEvent::Lease, "waiting for read leases", timer).await?;
         }
     }
 

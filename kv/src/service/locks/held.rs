@@ -16,6 +16,7 @@ use crate::{
     concurrency::row_locks::{HandoverState, LockScope, MAX_LOCK_TTL, Waiter},
     planted::Planted,
     service::request::{RequestContext, check_keys_in_region, reply_with_body},
+    waits::WaitEvent,
 };
 
 /// Maximum number of locks that a store returns when asked to list them. It exceeds a session's advisory locks, which
@@ -51,7 +52,12 @@ impl RequestContext<'_> {
                 // The merge would change the epoch for which the region's own handover is on its way.
                 let own_handover =
                     self.inner.outwait_grace(RegionId(successor.region_id), &[], HandoverState::Announced);
-                self.await_with_deadline("waiting for the row locks of the previous leader", own_handover).await?;
+                self.await_with_deadline(
+                    WaitEvent::Lease,
+                    "waiting for the row locks of the previous leader",
+                    own_handover,
+                )
+                .await?;
             }
             return Ok(self.inner.accept_announcement(successor));
         }

@@ -30,6 +30,7 @@ use crate::{
     concurrency::row_locks::{Arrival, HandoverState, MAX_HANDOVER_WAIT},
     planted::Planted,
     service::{request::RequestContext, state::SharedServiceState},
+    waits::WaitEvent,
 };
 
 impl SharedServiceState {
@@ -89,13 +90,13 @@ impl RequestContext<'_> {
             return Ok(());
         }
         let grace = self.inner.outwait_grace(snapshot.region.id, keys, HandoverState::Received);
-        self.await_with_deadline("waiting for the lock leases of the previous leader", grace).await
+        self.await_with_deadline(WaitEvent::Lease, "waiting for the lock leases of the previous leader", grace).await
     }
 
     /// Waits for the row locks of `keys`, as long as their handover is at least in `state`.
     pub(crate) async fn wait_for_handover(&self, keys: &[Bytes], state: HandoverState) -> Result<(), RegionError> {
         let grace = self.inner.outwait_grace(self.addressed_region.region, keys, state);
-        self.await_with_deadline("waiting for the row locks of the previous leader", grace).await
+        self.await_with_deadline(WaitEvent::Lease, "waiting for the row locks of the previous leader", grace).await
     }
 
     /// Returns whether some keys of the region are in their grace period.

@@ -52,6 +52,7 @@ use crate::{
         state::SharedServiceState,
     },
     storage::mvcc::{Lock, MvccError, Reader, WriteKind, spilled::OwnWrite},
+    waits::{self, WaitEvent},
 };
 
 /// Maximum number of rows in one request.
@@ -345,6 +346,7 @@ impl RequestContext<'_> {
             RowLockPolicy::Wait => row_locks.register_txn_wait(owner, key, vec![sharer], waiter),
         };
 
+        let _wait = waits::begin_lock(WaitEvent::Tuple, key, sharer);
         let deadlock = pin!(async { txn_wait.as_mut()?.wait_for_deadlock().await });
         Ok(match select(deadlock, self.inner.clock.sleep(MAX_LOCK_WAIT / 2)).await {
             Either::Left((Some(deadlock), _)) => RowLockOutcome::Refused(Kind::Deadlock(deadlock)),
@@ -363,12 +365,12 @@ impl RequestContext<'_> {
     ) -> Result<RowLockOutcome, RegionError> {
         let anchor = match self.request_row_lock(key, tenure, request) {
             LockAttempt::Packed(anchor) => anchor,
-            attempt => return self.wait_for_grant(attempt, key, request, max_wait).await,
+            attempt => return self.wait_for_grant(attempt, key, tenure, request, max_wait).await,
         };
 
         // The pack's anchor is locked only to wait for the pack's end. The row itself must then be requested again.
         let outcome =
-            self.wait_for_grant(self.request_row_lock(&anchor, tenure, request), key, request, max_wait).await;
+            self.wait_for_grant(self.request_row_lock(&anchor, tenure, request), key, tenure, request, max_wait).await;
         self.inner.row_locks.release(Timestamp(request.start_ts), &[anchor]);
         if matches!(outcome, Ok(RowLockOutcome::Held)) { Ok(RowLockOutcome::Waiting) } else { outcome }
     }
@@ -394,6 +396,7 @@ impl RequestContext<'_> {
         &self,
         attempt: LockAttempt,
         key: &Bytes,
+        tenure: &LockTenure,
         request: &LockRowsRequest,
         max_wait: Duration,
     ) -> Result<RowLockOutcome, RegionError> {
@@ -432,6 +435,8 @@ impl RequestContext<'_> {
         let started_at = clock.now();
         let counts = &self.inner.row_locks.lock_wait_stats;
         let slice = (self.deadline.since(started_at) / 2).min(max_wait);
+        let holder = self.inner.row_locks.blocking_txn(key, Timestamp(request.start_ts), request.mode(), tenure);
+        let _wait = waits::begin_lock(WaitEvent::Tuple, key, holder.unwrap_or_default());
         let wakeup = pin!(lock_wait.wait_for_wakeup());
         let outcome = select(wakeup, clock.sleep(slice)).await;
         counts.waited_us.fetch_add(clock.now().since(started_at).as_micros() as u64, Ordering::Relaxed);
@@ -468,8 +473,13 @@ impl RequestContext<'_> {
             keys_to_latch.to_mut().retain(|key| commit.keys.binary_search(key).is_err());
         }
 
-        let latch_guard =
-            self.await_with_deadline("waiting for latches", self.inner.latches.acquire(&keys_to_latch)).await?;
+        let latch_guard = self
+            .await_with_deadline(
+                WaitEvent::WriteInFlight,
+                "waiting for latches",
+                self.inner.latches.acquire(&keys_to_latch),
+            )
+            .await?;
         let snapshot = self.snapshot().await?;
 
         // If the term has changed, another store may have led in between, and the row locks may be void.

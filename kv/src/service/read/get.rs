@@ -24,6 +24,7 @@ use crate::{
         BypassedLocks, MvccError, Reader,
         scan::{PageEnd, ScanSpec, scan_page},
     },
+    waits::WaitEvent,
 };
 
 /// The default size of one scan response, in bytes.
@@ -223,6 +224,7 @@ impl RequestContext<'_> {
             // locks.
             self.inner.safe_point_lease.raise_min_accepted_ts(safe_point);
             self.await_with_deadline(
+                WaitEvent::WriteInFlight,
                 "waiting for older writes",
                 self.inner.safe_point_lease.wait_for_prewrites(safe_point),
             )
@@ -301,7 +303,7 @@ impl RequestContext<'_> {
         let concurrency = &self.inner.concurrency;
         concurrency.raise(read_ts);
         while let Some(write) = in_flight(concurrency, read_ts) {
-            self.await_with_deadline("waiting for a write in flight", write.done()).await?;
+            self.await_with_deadline(WaitEvent::WriteInFlight, "waiting for a write in flight", write.done()).await?;
         }
         Ok(Ok(()))
     }
@@ -311,7 +313,7 @@ impl RequestContext<'_> {
     async fn prepare_newest_read(&self, key: &Bytes) -> Result<(), RegionError> {
         match self.inner.concurrency.read_newest(key) {
             Some(write) if !self.inner.planted_bug.has(Planted::PassWritesInFlight) => {
-                self.await_with_deadline("waiting for a write in flight", write.done()).await
+                self.await_with_deadline(WaitEvent::WriteInFlight, "waiting for a write in flight", write.done()).await
             }
             _ => Ok(()),
         }
@@ -323,7 +325,11 @@ impl RequestContext<'_> {
             return Ok(Ok(()));
         }
         match self
-            .await_with_deadline("asking PD for the safe point", self.inner.safe_point_lease.check_ts_readable(ts))
+            .await_with_deadline(
+                WaitEvent::Timestamp,
+                "asking PD for the safe point",
+                self.inner.safe_point_lease.check_ts_readable(ts),
+            )
             .await?
         {
             Ok(Ok(())) => Ok(Ok(())),
@@ -340,7 +346,7 @@ impl RequestContext<'_> {
         }
 
         let answer = self.inner.safe_point_lease.are_claimed(tables, ts);
-        self.await_with_deadline("asking PD for the table claims", answer)
+        self.await_with_deadline(WaitEvent::Timestamp, "asking PD for the table claims", answer)
             .await?
             .map_err(|pd_error| RegionError::server_busy(&format!("{pd_error}; the queue for it"), BUSY_BACKOFF_MS))
     }
@@ -349,6 +355,7 @@ impl RequestContext<'_> {
     pub(crate) async fn reject_future_ts(&self, ts: Timestamp) -> Result<Result<(), KeyError>, RegionError> {
         let verdict = self
             .await_with_deadline(
+                WaitEvent::Timestamp,
                 "asking PD whether it issued a timestamp",
                 self.inner.pd_time_estimator.reject_future_ts(ts),
             )

@@ -16,6 +16,7 @@ use crate::{
     planted::Planted,
     service::request::{RequestContext, reply_with_body},
     storage::mvcc::Reader,
+    waits::WaitEvent,
 };
 
 /// Maximum number of lock records examined for one request. Regions that the scan does not reach are not reported as
@@ -38,12 +39,13 @@ impl RequestContext<'_> {
         // Raising the safe point first refuses new prewrites below it. After the wait, the engine has all old locks.
         self.inner.safe_point_lease.raise_min_accepted_ts(safe_point);
         self.await_with_deadline(
+            WaitEvent::WriteInFlight,
             "waiting for older writes",
             self.inner.safe_point_lease.wait_for_prewrites(safe_point),
         )
         .await?;
         let (replicas, mut engine) =
-            self.await_with_deadline("looking at the replicas", self.inner.store.look()).await?;
+            self.await_with_deadline(WaitEvent::Other, "looking at the replicas", self.inner.store.look()).await?;
         self.inner.planted_bug.hide_locks_if_bug_injected(Planted::GcSkipsRuns, &mut engine);
 
         let search = Reader::new(&*engine)

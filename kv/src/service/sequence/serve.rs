@@ -26,6 +26,7 @@ use crate::{
         write::callers::CallerProcess,
     },
     storage::mvcc::MvccError,
+    waits::{self, WaitEvent},
 };
 
 /// The number of sequences that a store keeps in memory. Those beyond it are flushed at the next tick.
@@ -271,6 +272,7 @@ impl RequestContext<'_> {
             .spawner
             .spawn(critical_path::measure(0, task.boxed()).map(|outcome| _ = sender.send(outcome)).boxed());
 
+        let _wait = waits::begin(WaitEvent::SyncRep);
         // The task's round trips count towards this request's latency.
         let (result, round_trips) =
             receiver.await.map_err(|_| RegionError::server_busy("a store that stops", BUSY_BACKOFF_MS))?;
@@ -285,7 +287,9 @@ impl RequestContext<'_> {
         sequence: &Sequence,
         request: &SequenceRequest,
     ) -> Result<Option<SequenceState>, SequenceError> {
-        let _write_guard = self.await_with_deadline("waiting for a sequence", sequence.write_lock.lock()).await?;
+        let _write_guard = self
+            .await_with_deadline(WaitEvent::WriteInFlight, "waiting for a sequence", sequence.write_lock.lock())
+            .await?;
         let definition = request.definition.unwrap_or_default();
         let (version, stored_value) = self.read_sequence(&sequence.key).await?;
         // A key without any version is a new sequence. One whose newest version has no value was deleted.
@@ -312,7 +316,9 @@ impl RequestContext<'_> {
     }
 
     async fn flush_sequence(&self, sequence: &Sequence) -> Result<(), SequenceError> {
-        let _write_guard = self.await_with_deadline("waiting for a sequence", sequence.write_lock.lock()).await?;
+        let _write_guard = self
+            .await_with_deadline(WaitEvent::WriteInFlight, "waiting for a sequence", sequence.write_lock.lock())
+            .await?;
         let Some(write) = sequence.allocator.lock().plan_flush_write() else { return Ok(()) };
         self.write_sequence(sequence, write).await
     }

@@ -38,6 +38,7 @@ use crate::{
         mvcc::{MvccError, Reader},
         txn::{self, PrewriteMode},
     },
+    waits::WaitEvent,
 };
 
 /// The size that flow control assumes for a row of which it knows only the key, in bytes.
@@ -265,8 +266,13 @@ impl RequestContext<'_> {
     }
 
     pub(crate) async fn fresh_timestamp(&self) -> Result<Timestamp, RegionError> {
-        let fresh =
-            self.await_with_deadline("asking PD for a timestamp", self.inner.pd_time_estimator.fresh_ts()).await?;
+        let fresh = self
+            .await_with_deadline(
+                WaitEvent::Timestamp,
+                "asking PD for a timestamp",
+                self.inner.pd_time_estimator.fresh_ts(),
+            )
+            .await?;
         fresh.map_err(|pd| RegionError::server_busy(&format!("{pd}; for a commit timestamp"), BUSY_BACKOFF_MS))
     }
 
@@ -430,8 +436,13 @@ impl RequestContext<'_> {
 
         // Exclude all other writes. A commit copies its values out of its locks when it is applied, so this delete must
         // not remove those locks in between.
-        let latch_guard =
-            self.await_with_deadline("waiting for latches", self.inner.latches.acquire_store_wide_latch()).await?;
+        let latch_guard = self
+            .await_with_deadline(
+                WaitEvent::WriteInFlight,
+                "waiting for latches",
+                self.inner.latches.acquire_store_wide_latch(),
+            )
+            .await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
@@ -486,7 +497,9 @@ impl RequestContext<'_> {
     /// Takes the latches of the sorted `keys`, and then a snapshot, which therefore has every earlier write of them.
     async fn latch_and_snapshot(&self, keys: &[Bytes]) -> Result<LatchedSnapshot, RegionError> {
         debug_assert!(keys.is_sorted(), "the caller has checked the order of the keys");
-        let latch_guard = self.await_with_deadline("waiting for latches", self.inner.latches.acquire(keys)).await?;
+        let latch_guard = self
+            .await_with_deadline(WaitEvent::WriteInFlight, "waiting for latches", self.inner.latches.acquire(keys))
+            .await?;
         let write_guard = self.register_running_write()?;
         let snapshot = self.snapshot().await?;
 
@@ -574,7 +587,7 @@ impl RequestContext<'_> {
 
         // For latency accounting, replication counts as one round trip if the region has other replicas.
         let mark = PathMark::now();
-        let outcome = self.await_with_deadline("replicating", proposal).await;
+        let outcome = self.await_with_deadline(WaitEvent::SyncRep, "replicating", proposal).await;
         mark.record(u64::from(snapshot.region.peers.len() > 1));
 
         match outcome {
@@ -590,7 +603,7 @@ impl RequestContext<'_> {
     /// ones.
     pub(crate) async fn handle_node_restart(&self) -> Result<Reply, RegionError> {
         let fence = self.inner.caller_registry.fence_previous_processes(self.caller);
-        self.await_with_deadline("waiting for writes of earlier processes", fence).await?;
+        self.await_with_deadline(WaitEvent::WriteInFlight, "waiting for writes of earlier processes", fence).await?;
         Ok(reply_with_body(Body::Outlive(OutliveResponse {})))
     }
 

@@ -18,6 +18,7 @@ use crate::{
         request::{RequestContext, check_keys_in_region, reply_with_body},
     },
     storage::{mvcc::MvccError, txn::load},
+    waits::WaitEvent,
 };
 
 impl RequestContext<'_> {
@@ -69,7 +70,9 @@ impl RequestContext<'_> {
         let ends = [Bytes::copy_from_slice(first), Bytes::copy_from_slice(last)];
         self.wait_for_inherited_lock_leases(&snapshot, &ends).await?;
         // A guard without keys counts as a write in flight, which holds new read leases off.
-        let latch_guard = self.await_with_deadline("waiting for latches", self.inner.latches.acquire(&[])).await?;
+        let latch_guard = self
+            .await_with_deadline(WaitEvent::WriteInFlight, "waiting for latches", self.inner.latches.acquire(&[]))
+            .await?;
         self.wait_for_range_read_leases(&range).await?;
 
         // `None` marks all keys of the region as changed, for the statements that have read them from a follower.

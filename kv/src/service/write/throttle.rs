@@ -9,6 +9,7 @@ use super::flow_control::{LARGE_WRITE_BYTES, ThrottledWorkKind};
 use crate::{
     Service,
     service::{request::RequestContext, state::SharedServiceState},
+    waits::{self, WaitEvent},
 };
 
 /// The shortest delay that timers support. Shorter delays add up until they are applied to a later write.
@@ -58,6 +59,7 @@ impl RequestContext<'_> {
             keys,
         );
         if pause >= MIN_DELAY {
+            let _wait = waits::begin(WaitEvent::FlowControl);
             self.inner.clock.sleep(pause).await;
         }
     }
@@ -86,6 +88,7 @@ impl RequestContext<'_> {
         };
         if delay >= MIN_DELAY {
             inner.throttle.total_delay_ms.fetch_add(delay.as_millis() as u64, Ordering::Relaxed);
+            let _wait = waits::begin(WaitEvent::FlowControl);
             inner.clock.sleep(delay).await;
         }
         Ok(())

@@ -22,6 +22,7 @@ use crate::{
         mvcc::MvccError,
         txn::{self, PrewriteMode, Validity},
     },
+    waits::WaitEvent,
 };
 
 /// Maximum number of spans in one request.
@@ -102,7 +103,7 @@ impl RequestContext<'_> {
 
         // Writes that chose their timestamps earlier may change what was read. Later ones commit after this one.
         while let Some(write) = spans.iter().find_map(|span| concurrency.in_flight_before(choice, span)) {
-            self.await_with_deadline("waiting for a write in flight", write.done()).await?;
+            self.await_with_deadline(WaitEvent::WriteInFlight, "waiting for a write in flight", write.done()).await?;
         }
 
         // Take a new snapshot, which includes the writes just waited for. Its term needs no check: if the leader has

@@ -6,7 +6,11 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, Either, select};
-use kv::{PdError, critical_path::PathMark};
+use kv::{
+    PdError,
+    critical_path::PathMark,
+    waits::{self, WaitEvent},
+};
 use proto::{
     PROTOCOL_VERSION, Region, StoreId,
     wire::{PdRequest, PdResponse, RequestHeader, pd_request::Body, pd_response::Body as Out},
@@ -117,6 +121,7 @@ impl PdClient {
 
     /// Sends a request to the store that is believed to be PD, without retrying.
     async fn call_once(&self, request: PdRequest, limit: Duration) -> Result<PdResponse, String> {
+        let _wait = waits::begin(WaitEvent::Timestamp);
         let (store, response) = match self.endpoint()? {
             PdEndpoint::Here(store, role) => {
                 (store, self.with_timeout(limit, role.call(request)).await.ok_or("no answer of this node as PD")?)

@@ -33,6 +33,7 @@
 //!   table 49 xid issuers    store ‖ gateway                              see `xid_issuers`
 //!   table 51 foreign prepared transactions                               see `foreign_prepared`
 //!   table 52 jobs           kind ‖ subject     → owner, position, state  see `jobs`
+//!   table 53 wait history   time ‖ store       → samples of sessions     see `wait_history`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -59,6 +60,7 @@ pub(crate) mod session_ref;
 pub mod standby;
 pub mod storage_ids;
 pub mod temporary_storage;
+pub mod wait_history;
 mod writing;
 pub mod xid_issuers;
 
@@ -136,6 +138,7 @@ const CONFIGURATION: u64 = 47;
 const XID_ISSUERS: u64 = 49;
 const FOREIGN_PREPARED: u64 = 51;
 const JOBS: u64 = 52;
+const WAIT_HISTORY: u64 = 53;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
 pub const BACKED_UP: [u64; 14] = [
     DESCRIPTORS,

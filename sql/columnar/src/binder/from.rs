@@ -142,7 +142,7 @@ impl Binder<'_> {
                 if let Some(columnar_table) = self.block.tables.get(&relation.oid) =>
             {
                 if relation.only || columnar_table.members.is_empty() {
-                    self.scan_table(columnar_table, &columnar_table.table)
+                    self.scan_table(columnar_table, &columnar_table.table, &relation.name)
                 } else {
                     self.scan_member_tables(columnar_table)
                 }
@@ -185,7 +185,7 @@ impl Binder<'_> {
         let mut outputs = Vec::<BoundExpr>::new();
         for oid in &columnar_table.members {
             let member = self.block.tables.get(oid).ok_or_else(|| unsupported_error("such a table"))?;
-            let (mut plan, columns) = self.scan_table(member, &columnar_table.table)?;
+            let (mut plan, columns) = self.scan_table(member, &columnar_table.table, &member.table.name)?;
             if inputs.is_empty() {
                 (plan, outputs) = self.add_projection(plan, columns)?;
             } else {
@@ -206,9 +206,10 @@ impl Binder<'_> {
 
     /// Builds a scan of the table `stored`. `named_table` is the table in the FROM clause: `stored` itself, or an
     /// ancestor of it by partitioning or inheritance. Returns the scan with the visible columns of `named_table`.
-    fn scan_table(&mut self, stored: &ColumnarTable, named_table: &Table) -> SqlResult<BoundFromItem> {
+    fn scan_table(&mut self, stored: &ColumnarTable, named_table: &Table, alias: &str) -> SqlResult<BoundFromItem> {
         let names = Vec::from_iter(stored.table.columns.iter().map(|column| self.unique_name(base_name(&column.name))));
-        let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());
+        let mut provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());
+        alias.clone_into(&mut provider.alias);
         let plan = scan("t", Arc::new(provider))?;
 
         let scanned = plan.schema().columns();

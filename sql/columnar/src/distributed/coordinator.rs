@@ -457,8 +457,10 @@ impl WorkerChannel for GatewayChannel {
             let metrics = task.pre_order_plan_metrics.iter().flat_map(|metrics| metrics.iter());
             for metric in metrics.filter(|metric| metric.value().name() == ROWS_READ) {
                 let table = metric.labels().iter().find(|label| label.name() == TABLE_LABEL);
-                if let Some(mut counter) = table.and_then(|label| reader.scan_counter(label.value().parse().ok()?)) {
-                    counter.rows = metric.value().as_usize() as u64;
+                let rows = metric.value().as_usize() as u64;
+                match table.and_then(|label| reader.scan_counter(label.value().parse().ok()?)) {
+                    Some(mut counter) => counter.rows = rows,
+                    None => reader.counters().count_rows_read(rows),
                 }
             }
         };

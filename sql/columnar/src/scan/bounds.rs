@@ -9,7 +9,7 @@
 //! them. The conditions are checked again on the rows, so a condition that is not recognised here
 //! only makes the scan slower, never wrong.
 
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::{
     array::{ArrayRef, RecordBatch, RecordBatchOptions},
@@ -30,6 +30,7 @@ use datafusion::{
     logical_expr::{BinaryExpr, Expr, Operator, expr::InList},
     physical_expr::PhysicalExpr,
 };
+use pg::quoted;
 use proto::KeyRange;
 
 use table::{
@@ -272,30 +273,29 @@ impl CompiledBounds {
     }
 }
 
-/// Formats the bounds of a scan for EXPLAIN: ` key: a = $1, b > 5`.
-pub fn fmt_bounds(table: &TableDescriptor, compiled: &CompiledBounds, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let bounds = compiled.bounds();
-    let name = |at: usize| table.columns[compiled.form.position(at)].name.as_str();
+impl CompiledBounds {
+    /// Returns the bounds on the primary key of `table` as conditions, for EXPLAIN. `value` writes a constant.
+    pub fn conditions(&self, table: &TableDescriptor, value: impl Fn(&Arc<dyn PhysicalExpr>) -> String) -> Vec<String> {
+        let bounds = self.bounds();
+        let column = |at: usize| &table.columns[self.form.position(at)];
 
-    let mut parts = Vec::new();
-    for (at, values) in bounds.fixed.iter().enumerate() {
-        parts.push(match values.as_slice() {
-            [value] => format!("{} = {value}", name(at)),
-            values => {
-                let texts: Vec<String> = values.iter().map(ToString::to_string).collect();
-                format!("{} IN ({})", name(at), texts.join(", "))
-            }
-        });
-    }
-
-    for (bound, strict, loose) in [(&bounds.lower, ">", ">="), (&bounds.upper, "<", "<=")] {
-        if let Some(bound) = bound {
-            let sign = if bound.inclusive { loose } else { strict };
-            parts.push(format!("{} {sign} {}", name(bounds.fixed.len()), bound.value));
+        let mut parts = Vec::new();
+        for (at, values) in bounds.fixed.iter().enumerate() {
+            parts.push(match &Vec::from_iter(values.iter().map(&value))[..] {
+                [only] => format!("({} = {only})", quoted(&column(at).name)),
+                values => format!("({} = ANY (ARRAY[{}]))", quoted(&column(at).name), values.join(", ")),
+            });
         }
-    }
 
-    if parts.is_empty() { write!(f, " key: all") } else { write!(f, " key: {}", parts.join(", ")) }
+        let at = bounds.fixed.len();
+        for (bound, strict, loose) in [(&bounds.lower, ">", ">="), (&bounds.upper, "<", "<=")] {
+            if let Some(bound) = bound {
+                let sign = if bound.inclusive { loose } else { strict };
+                parts.push(format!("({} {sign} {})", quoted(&column(at).name), value(&bound.value)));
+            }
+        }
+        parts
+    }
 }
 
 /// Returns whether `filter` compares a primary key column with a column-free expression.

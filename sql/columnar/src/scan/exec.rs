@@ -37,7 +37,7 @@ use table::{
 };
 
 use super::{
-    bounds::{CompiledBounds, fmt_bounds},
+    bounds::CompiledBounds,
     page::Page,
     predicate::Predicate,
     store::{chunk_of, page_of},
@@ -73,6 +73,10 @@ pub struct ScanShape {
 pub struct ScanOrigin {
     /// The scanned table.
     pub table: Table,
+    /// A copy of `table` whose columns have their names in the plan.
+    pub renamed_table: Table,
+    /// The table's name in the statement.
+    pub alias: String,
     /// The bounds on the primary key.
     pub bounds: CompiledBounds,
     /// The keys to read, if the bounds fix the whole primary key.
@@ -81,6 +85,13 @@ pub struct ScanOrigin {
     pub rows_read: f64,
     /// The statement's reader, which counts the scan for the cumulative statistics.
     pub reader: Arc<Reader>,
+}
+
+impl ScanOrigin {
+    /// Returns the table's own name for the column that has `name` in the plan.
+    pub fn column_name(&self, name: &str) -> String {
+        self.renamed_table.position(name).map_or(name, |at| &self.table.columns[at].name).to_owned()
+    }
 }
 
 /// A key range of a scan.
@@ -207,12 +218,8 @@ impl fmt::Debug for RegionScan {
 
 impl DisplayAs for RegionScan {
     fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
-        let Some(origin) = &self.origin else { return write!(f, "RegionScan") };
-        let names = Vec::from_iter(self.shape.schema.fields()[..self.shape.width].iter().map(|field| &**field.name()));
-        write!(f, "RegionScan: {} [{}]", origin.table.shown_name(), names.join(", "))?;
-        fmt_bounds(&origin.table, &origin.bounds, f)?;
-        self.shape.limit.iter().try_for_each(|limit| write!(f, " limit={limit}"))?;
-        self.shape.predicate.fmt(&self.shape.schema, f)
+        write!(f, "RegionScan")?;
+        self.origin.iter().try_for_each(|origin| write!(f, ": {}", origin.table.shown_name()))
     }
 }
 
@@ -255,8 +262,10 @@ impl ExecutionPlan for RegionScan {
             check()?;
             let (chunk, row_count, number) = page?;
             rows_read.add(row_count);
-            if let Some(counter) = &mut counter {
-                counter.rows += row_count as u64;
+            match (&mut counter, &reader.scan.origin) {
+                (Some(counter), _) => counter.rows += row_count as u64,
+                (None, Some(origin)) => origin.reader.counters().count_rows_read(row_count as u64),
+                (None, None) => {}
             }
             Arc::clone(&reader).batches(&chunk, number).map(stream::iter)
         });

@@ -56,6 +56,8 @@ pub struct RegionTable {
     table: Table,
     /// A copy of `table` whose columns are renamed to their unique names in the DataFusion plan.
     renamed_table: Table,
+    /// The table's name in the statement.
+    pub alias: String,
     schema: SchemaRef,
     statistics: Option<Arc<TableStatistics>>,
     /// The join filters that the scan applies, each with the position of its column in the table.
@@ -74,6 +76,7 @@ impl RegionTable {
         }
         let schema = Arc::new(schema_of(&renamed_table, &Vec::from_iter(0..table.columns.len())));
         RegionTable {
+            alias: table.name.clone(),
             table,
             renamed_table,
             schema,
@@ -150,8 +153,15 @@ impl TableProvider for RegionTable {
 
         let parts = parts.into_iter().zip(0..).map(|(range, number): (KeyRange, _)| KeyPart::new(range, number));
         let partitions = if points.is_some() { 1 } else { state.config().target_partitions() };
-        let origin =
-            ScanOrigin { table: Arc::clone(table), bounds, points, rows_read: self.rows_read(&filters), reader };
+        let origin = ScanOrigin {
+            table: Arc::clone(&self.table),
+            renamed_table: Arc::clone(&self.renamed_table),
+            alias: self.alias.clone(),
+            bounds,
+            points,
+            rows_read: self.rows_read(&filters),
+            reader,
+        };
         Ok(Arc::new(RegionScan::new(shape, txn, parts.collect(), partitions, Some(origin))?))
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! The ranges also go to the store, which skips the blocks whose minimum and maximum lie outside them.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use arrow::{
     array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions},
@@ -217,16 +217,6 @@ impl Predicate {
             }
         }
         Ok(rows)
-    }
-
-    /// Formats the predicate of a scan that reads `schema`, for EXPLAIN.
-    pub fn fmt(&self, schema: &Schema, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, condition) in self.conditions.iter().enumerate() {
-            write!(f, "{}{}", if at == 0 { "; filter: " } else { ", " }, condition.expr)?;
-        }
-        self.join_filters
-            .iter()
-            .try_for_each(|(column, _)| write!(f, "; join filter: {}", schema.field(*column).name()))
     }
 }
 

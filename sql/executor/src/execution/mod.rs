@@ -7,7 +7,7 @@ mod outer_row;
 mod subplan;
 mod write;
 
-use std::{collections::BTreeMap, future::Future};
+use std::{collections::BTreeMap, future::Future, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult};
 use pg::{
@@ -17,6 +17,7 @@ use pg::{
 };
 use planner::plan::{Branch, ColumnId, Instrumentation, Node, Plan, Scalar, SortKey, SubplanId};
 use table::{
+    counters::SessionCounters,
     reader::Reader,
     spill::{RecordStore, SpillSpace},
 };
@@ -34,6 +35,13 @@ const INTERRUPT_CHECK_STEPS: u32 = 256;
 
 /// The reader of a plan's tables. A plan that has no table may run without one.
 pub struct TableAccess(Option<Reader>);
+
+impl TableAccess {
+    /// Returns the counters of the session, if the plan has a reader.
+    pub(crate) fn session_counters(&self) -> Option<&Arc<SessionCounters>> {
+        self.0.as_ref().map(Reader::counters)
+    }
+}
 
 impl std::ops::Deref for TableAccess {
     type Target = Reader;

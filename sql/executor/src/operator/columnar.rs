@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use catalog::error::SqlResult;
+use kv::waits::{self, WaitEvent};
 use pg::Value;
 use planner::plan::{ColumnarInput, ColumnarRun, ColumnarScan};
 use table::read::arrow_values::values_of;
@@ -85,7 +86,7 @@ impl Operator for ColumnarState {
         if !self.uses_fallback_plan
             && let Some(mut run) = start_columnar_execution(&node, execution, None)?
         {
-            let has_started = execution.wait(run.start())?;
+            let has_started = execution.wait(waits::during(WaitEvent::Columnar, run.start()))?;
             execution.record(node.header, |metrics| metrics.columnar = Some(run.explain()));
             if has_started {
                 self.columnar_execution = Some(run);
@@ -104,7 +105,7 @@ impl Operator for ColumnarState {
 
         while self.chunk_rows_left == 0 {
             if self.remaining_batch.is_none() {
-                self.remaining_batch = execution.wait(run.next_batch())?;
+                self.remaining_batch = execution.wait(waits::during(WaitEvent::Columnar, run.next_batch()))?;
             }
             let Some(batch) = self.remaining_batch.take() else {
                 execution.record(node.header, |metrics| metrics.columnar = Some(run.explain()));

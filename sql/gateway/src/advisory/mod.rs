@@ -39,7 +39,10 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
-use kv::{CommitOptions, CommitTsFloor, OnLocked, PairedTxnId, RowLock, RowLockMode, Txn};
+use kv::{
+    CommitOptions, CommitTsFloor, OnLocked, PairedTxnId, RowLock, RowLockMode, Txn,
+    waits::{self, WaitEvent},
+};
 use memory::KeptMemory;
 use parking_lot::Mutex;
 
@@ -343,7 +346,7 @@ impl SessionAdvisoryLocks {
                     return Err(kv::Error::LockTimeout.into());
                 }
 
-                self.config.clock.sleep(backoff.next_pause()).await;
+                waits::during(WaitEvent::Advisory, self.config.clock.sleep(backoff.next_pause())).await;
                 continue;
             }
 

@@ -9,6 +9,7 @@ use proto::{
     Timestamp,
     wire::{JobState, Progress, SessionState, SessionStatus},
 };
+use syntax::normalise;
 use table::{
     counters::{Counter, Counters},
     write::Isolation,
@@ -81,7 +82,58 @@ struct TransactionActivity {
     has_slot_snapshot: bool,
 }
 
+/// A statement that runs, or a session's last one, without its constants and secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunningStatement {
+    /// The oid of the session's role.
+    pub role: u32,
+    /// The oid of its database.
+    pub database: u32,
+    /// The result of [`normalise::query_id`].
+    pub query_id: i64,
+    /// The beginning of its text.
+    pub text: String,
+}
+
+impl RunningStatement {
+    /// The most bytes of a statement that are looked at.
+    const MAX_SQL_BYTES: usize = 64 << 10;
+
+    /// Describes the statement `sql` of `role` in `database`.
+    pub fn new(role: u32, database: u32, sql: &str) -> Self {
+        let text = normalise::with_parameters(sql.trim());
+        let text = crate::secrets::without_secrets(&text[..text.floor_char_boundary(MAX_QUERY_BYTES)]).to_owned();
+        RunningStatement { role, database, query_id: normalise::query_id(sql), text }
+    }
+}
+
 impl Backend {
+    /// Returns when the session's statement began, in microseconds since 1970, if it runs one.
+    pub fn active_since_us(&self) -> Option<u64> {
+        let activity = self.activity.lock();
+        (activity.state == SessionState::Active).then_some(activity.query_started_us)
+    }
+
+    /// Returns the session's running or last statement.
+    pub fn running_statement(&self) -> RunningStatement {
+        let activity = self.activity.lock();
+        let sql =
+            activity.full_query[..activity.full_query.floor_char_boundary(RunningStatement::MAX_SQL_BYTES)].to_owned();
+        drop(activity);
+        RunningStatement::new(self.role, self.database.id, &sql)
+    }
+
+    /// Cancels the running statement, if it is the one that began at `started_us`. Returns whether it is.
+    pub(super) fn cancel_statement(&self, started_us: u64) -> bool {
+        // The next statement needs this lock before it clears the request.
+        let activity = self.activity.lock();
+        let is_meant = activity.state == SessionState::Active && activity.query_started_us == started_us;
+        if is_meant {
+            self.cancel.cancel();
+        }
+        is_meant
+    }
+
     /// Lets other sessions import the snapshot of the read-only transaction `snapshot`, instead of an earlier one.
     pub fn set_exported_snapshot(&self, snapshot: Option<kv::Txn>) {
         self.activity.lock().exported_snapshot = snapshot;
@@ -258,7 +310,7 @@ impl Backend {
         SessionStatus {
             pid: self.pid,
             xid: if activity.is_fetching_xid { XID_BEING_ASSIGNED } else { assigned_xid },
-            admission_wait: self.cancel.admission_wait(),
+            wait_event: self.timeline.event().into(),
             progress: activity.progress.clone(),
             slots: activity.slots.claims.iter().chain(&activity.slots.temporary).cloned().collect(),
             sender: activity.slots.sender,

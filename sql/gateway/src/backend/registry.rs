@@ -110,7 +110,8 @@ impl Backends {
         self.by_pid.lock().values().for_each(|backend| backend.flush_session_times(counters, now_us));
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Backend>> {
+    /// Returns all sessions.
+    pub fn all(&self) -> Vec<Arc<Backend>> {
         self.by_pid.lock().values().cloned().collect()
     }
 
@@ -157,19 +158,22 @@ impl Backends {
         holders.for_each(|backend| backend.cancel.terminate(SqlError::locks_lost()));
     }
 
-    /// Cancels or terminates a session of this gateway, and returns it. `None` for an unknown process id or a wrong
-    /// secret.
+    /// Cancels or terminates a session of this gateway, and returns it. `None` for an unknown process id, a wrong
+    /// secret, or another start than the signal is meant for.
     pub(crate) fn signal(&self, signal: &SignalRequest) -> Option<Arc<Backend>> {
         let backend = self.by_pid.lock().get(&signal.pid).cloned()?;
         if !signal.secret.is_empty() && backend.secret() != Some(&signal.secret) {
             return None;
         }
 
-        if signal.terminate {
-            backend.has_terminate_signal.store(true, Ordering::Release);
-            backend.cancel.terminate(SqlError::terminated());
-        } else {
-            backend.cancel.cancel();
+        match (signal.terminate, signal.started_us) {
+            (true, started_us) if [0, backend.started_us].contains(&started_us) => {
+                backend.has_terminate_signal.store(true, Ordering::Release);
+                backend.cancel.terminate(SqlError::terminated());
+            }
+            (false, 0) => backend.cancel.cancel(),
+            (false, started_us) if backend.cancel_statement(started_us) => {}
+            _ => return None,
         }
         Some(backend)
     }

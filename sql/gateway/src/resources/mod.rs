@@ -25,13 +25,14 @@ mod rate_limiter;
 mod session;
 mod size;
 
+use crate::config::GatewayConfig;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
     time::Duration,
 };
 
-use catalog::{CatalogSnapshot, error::SqlResult};
+use catalog::{CatalogSnapshot, LeasedCatalog, error::SqlResult};
 use futures::future::BoxFuture;
 use kv::{
     Clock, Instant,
@@ -96,6 +97,10 @@ impl CpuGauge {
         spare < capacity.mul_f64(SCARCE_BELOW)
     }
 }
+
+/// The most databases that one reading of `flaredb.usage` has measured, and how long it waits for that.
+const MEASUREMENTS_PER_USAGE: usize = 16;
+const USAGE_PATIENCE: Duration = Duration::from_millis(500);
 
 /// The resource groups that have had a session, or work of other nodes, on one node.
 #[derive(Debug, Default)]
@@ -193,6 +198,31 @@ impl ResourceGroups {
         self.groups.lock().values().cloned().collect()
     }
 
+    /// Returns the sizes that `flaredb.usage` shows and that are due, with their databases. Outdated ones come first.
+    fn due_sizes(&self, catalog: &CatalogSnapshot, now: Instant) -> Vec<(u32, Arc<StoredSize>)> {
+        let limited = self.list().into_iter().filter(|group| group.key.settings(catalog).max_database_size.is_some());
+        let databases = limited.filter_map(|group| catalog.database_by_id(group.key.database?));
+        let size =
+            |database: &catalog::Database| Arc::clone(self.sizes.lock().entry(database.unique_id()).or_default());
+        let mut sizes = Vec::from_iter(databases.map(|database| (database.id, size(database))));
+        sizes.retain(|(_, size)| size.measurement_state(now) != MeasurementState::Fresh);
+        sizes.sort_by_cached_key(|(_, size)| size.measurement_state(now) == MeasurementState::Due);
+        sizes
+    }
+
+    /// Has some of the databases that `flaredb.usage` shows with a size measured, if no statement has done that lately.
+    pub(crate) async fn measure_for_usage(&self, config: &GatewayConfig, catalog: &LeasedCatalog) {
+        let sizes = self.due_sizes(&catalog.current(), config.clock.now());
+        let measure = async |(database, size): (u32, Arc<StoredSize>)| {
+            let Ok(tables) = catalog.load(database).await else { return };
+            if let Some(result) = size.refresh(config, Some(database), || size::permanent_storage_ids(&tables)) {
+                result.await;
+            }
+        };
+        let measurements = futures::future::join_all(sizes.into_iter().take(MEASUREMENTS_PER_USAGE).map(measure));
+        futures::future::select(measurements, config.clock.sleep(USAGE_PATIENCE)).await;
+    }
+
     /// Returns this node's rows of `flaredb.usage`. `session_resources` are those of its sessions.
     pub(crate) fn usage<'a>(
         &self,
@@ -214,8 +244,7 @@ impl ResourceGroups {
             let database = group.key.database.and_then(|oid| catalog.database_by_id(oid));
             let size = database.and_then(|database| self.sizes.lock().get(&database.unique_id()).cloned());
             let max_database_size = group.key.settings(catalog).max_database_size;
-            let is_measured =
-                |size: &Arc<StoredSize>| size.bytes() > 0 || size.measurement_state(now) != MeasurementState::Outdated;
+            let is_measured = |size: &Arc<StoredSize>| size.measurement_state(now) != MeasurementState::Outdated;
             rows.push(GroupUsage {
                 sessions: sessions.get(&group.key).copied().unwrap_or(0),
                 database_bytes: size

@@ -17,9 +17,12 @@ use futures::{
     FutureExt,
     future::{BoxFuture, join_all},
 };
-use kv::{WriteQuota, resource_group::SessionAccount};
+use kv::{
+    WriteQuota,
+    resource_group::SessionAccount,
+    waits::{self, WaitEvent},
+};
 use memory::{MemoryCharge, SessionMemory};
-use proto::wire::AdmissionWait;
 use table::spill::SessionQuota;
 
 use super::{
@@ -27,7 +30,7 @@ use super::{
     limits::GroupKey,
     size::{StoredSize, permanent_storage_ids},
 };
-use crate::{cancel::CancelToken, config::GatewayConfig};
+use crate::config::GatewayConfig;
 
 /// Stands for no limit in [`SessionResources::max_database_bytes`].
 const UNLIMITED: u64 = u64::MAX;
@@ -114,28 +117,22 @@ impl SessionResources {
         self.group.is_limited()
     }
 
-    /// Returns the wait for CPU time that must precede a statement, if any. `cancel` shows it as a wait event.
+    /// Returns the wait for CPU time that must precede a statement, if any.
     /// `may_hold_locks` is only called while the group is limited.
     #[inline]
     pub fn cpu_wait(
         &self,
         config: &GatewayConfig,
-        cancel: &CancelToken,
         may_hold_locks: impl FnOnce() -> bool,
     ) -> Option<BoxFuture<'static, ()>> {
-        let wait = if self.group.is_limited() { self.limiter_wait(config, cancel, may_hold_locks()) } else { None };
+        let wait = if self.group.is_limited() { self.limiter_wait(config, may_hold_locks()) } else { None };
         if wait.is_none() {
             self.cpu.settle();
         }
         wait
     }
 
-    fn limiter_wait(
-        &self,
-        config: &GatewayConfig,
-        cancel: &CancelToken,
-        may_hold_locks: bool,
-    ) -> Option<BoxFuture<'static, ()>> {
+    fn limiter_wait(&self, config: &GatewayConfig, may_hold_locks: bool) -> Option<BoxFuture<'static, ()>> {
         let cost = self.cpu.unpaid();
         let now = config.clock.now();
         let may_run = if may_hold_locks {
@@ -150,9 +147,8 @@ impl SessionResources {
         let group = Arc::clone(&self.group);
         let cpu = Arc::clone(&self.cpu);
         let clock = Arc::clone(&config.clock);
-        let cancel = cancel.clone();
         Some(Box::pin(async move {
-            let _wait = cancel.report_wait(AdmissionWait::Cpu);
+            let _wait = waits::begin(WaitEvent::CpuShare);
             if may_hold_locks {
                 group.await_next_statement(cost, &*clock).await;
             } else {

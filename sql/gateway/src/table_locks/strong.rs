@@ -20,7 +20,11 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Either, join, join_all, join3, select},
 };
-use kv::{DetachedRows, Instant, RowLockMode, Txn, deadlock::Deadlock};
+use kv::{
+    DetachedRows, Instant, RowLockMode, Txn,
+    deadlock::Deadlock,
+    waits::{self, WaitEvent},
+};
 use proto::{
     Timestamp,
     wire::{CallBackRequest, GatewayResponse, HandBackRequest, TableUse},
@@ -225,6 +229,7 @@ impl TableLocks {
         if until.is_some_and(|until| self.config.clock.now() >= until) {
             return Err(kv::Error::LockTimeout.into());
         }
+        let _wait = waits::begin_lock(WaitEvent::Relation, &Default::default(), Timestamp::ZERO);
         self.config.clock.sleep(backoff.next_pause()).await;
         Ok(())
     }
@@ -316,7 +321,7 @@ impl TableLocks {
 
             if round.in_the_way.is_empty() && clock.now().since(began) < MAX_PAUSE {
                 // Some gateway has not answered, so pause and ask again. It cannot be ignored until its lease expires.
-                clock.sleep(MAX_PAUSE).await;
+                waits::during(WaitEvent::Lease, clock.sleep(MAX_PAUSE)).await;
             }
             poll_interval = LOOK;
             in_the_way = round.in_the_way;
@@ -346,6 +351,7 @@ impl TableLocks {
     ) -> Result<SqlResult<AckRoundResult>, kv::Error> {
         let clock = &self.config.clock;
         let key = record::queue_key(self.relation(table));
+        let _wait = waits::begin_lock(WaitEvent::Relation, &key, in_the_way.first().copied().unwrap_or_default());
         let deadlock = async {
             if in_the_way.is_empty() {
                 std::future::pending().await

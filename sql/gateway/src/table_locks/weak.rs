@@ -11,7 +11,10 @@ use catalog::{
     },
 };
 use futures::future::{Either, select};
-use kv::{RowLockMode, Txn};
+use kv::{
+    RowLockMode, Txn,
+    waits::{self, WaitEvent},
+};
 
 use super::{MAX_PAUSE, TableLockRequest, TableLocks};
 
@@ -71,6 +74,8 @@ impl TableLocks {
         let clock = &self.config.clock;
         let barriers = self.catalog.barriers();
         let mut pause = MAX_PAUSE;
+        let key = catalog::table_locks::record::queue_key(self.relation(request.table));
+        let _wait = waits::begin_lock(WaitEvent::Relation, &key, proto::Timestamp::ZERO);
 
         loop {
             let lowered = pin!(barriers.lowered());

@@ -14,7 +14,10 @@ use std::{
 };
 
 use futures::channel::oneshot;
-use kv::{Clock, Instant, resource_group};
+use kv::{
+    Clock, Instant, resource_group,
+    waits::{self, WaitEvent},
+};
 use parking_lot::Mutex;
 
 use super::{
@@ -78,6 +81,7 @@ impl Admission {
             granted
         };
 
+        let _wait = waits::begin(WaitEvent::CpuSlot);
         let slot = loop {
             self.dispatch(None);
             tokio::select! {
@@ -222,7 +226,7 @@ pub(crate) async fn next_slice() {
     if let Some((admission, priority, pause)) = next {
         let slot = admission.acquire(current_quota(), priority).await;
         if !pause.is_zero() {
-            admission.clock.sleep(pause).await;
+            waits::during(WaitEvent::CpuSlot, admission.clock.sleep(pause)).await;
         }
         assign_slot(slot);
     }

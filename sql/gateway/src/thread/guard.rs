@@ -3,7 +3,6 @@
 use std::{pin::pin, task::Poll};
 
 use catalog::error::{SqlError, SqlResult};
-use proto::wire::AdmissionWait;
 
 use crate::{
     cancel::{MemoryWait, StatementGuard, statement_timeout_error},
@@ -44,7 +43,6 @@ impl StatementGuard {
         self.check_interrupts()?;
 
         if thread::is_slice_over() {
-            let _wait = self.cancel.report_wait(AdmissionWait::Cpu);
             self.block_on(thread::next_slice())?;
         }
 

@@ -31,7 +31,10 @@ use std::{
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, channel::oneshot};
-use kv::resource_group::{self, SessionAccount};
+use kv::{
+    resource_group::{self, SessionAccount},
+    waits::{self, Timeline, WaitEvent},
+};
 use memory::SessionMemory;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -72,6 +75,8 @@ pub struct SessionThread {
     cpu_account: Option<Arc<SessionAccount>>,
     /// The memory of that session.
     memory: Option<Arc<SessionMemory>>,
+    /// The waits of that session.
+    timeline: Option<Arc<Timeline>>,
 }
 
 impl SessionThread {
@@ -120,6 +125,7 @@ impl SessionThread {
         let future = kv::critical_path::measure(self.sequential_round_trips, future.boxed());
         let future = memory::scope(self.memory.take(), future);
         let future = resource_group::scope(self.cpu_account.take().or_else(resource_group::current), future);
+        let future = waits::scope(self.timeline.take(), future);
         let future = running::scope(future);
         let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
 
@@ -152,9 +158,11 @@ impl SessionThread {
             }
 
             let result = output.await.expect("a finished job has sent its output");
-            let (((value, round_trips), memory), cpu_account) = result.unwrap_or_else(|panic| resume_unwind(panic));
+            let ((((value, round_trips), memory), cpu_account), timeline) =
+                result.unwrap_or_else(|panic| resume_unwind(panic));
             self.cpu_account = cpu_account;
             self.memory = memory;
+            self.timeline = timeline;
             self.sequential_round_trips = round_trips;
             value
         }
@@ -174,7 +182,7 @@ pub async fn drive<T: Send + 'static>(future: impl Future<Output = T> + Send + '
 /// Moves the calling future to the session's dedicated thread. It stays there at least until the next ReadyForQuery.
 /// Fails with 53000 if no thread can be started.
 pub async fn enter() -> SqlResult<()> {
-    move_to_thread().await?;
+    waits::during(WaitEvent::CpuSlot, move_to_thread()).await?;
     if admission::needs_first_slot() {
         next_slice().await;
     }

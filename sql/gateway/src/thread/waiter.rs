@@ -205,7 +205,7 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> SqlResult<T> {
             if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(waker)) {
                 return Ok(output);
             }
-            waiter.park(wakeups, None);
+            kv::waits::while_parked(|| waiter.park(wakeups, None));
         }
         Err(SqlError::terminated())
     })

@@ -137,7 +137,7 @@ impl<'a> ExprWriter<'a> {
 
     /// Formats conditions as one AND.
     pub fn conjunction<'e>(&self, conditions: impl IntoIterator<Item = &'e Expr>, scanned: Option<&str>) -> Property {
-        join_with_and(
+        Property::all_of(
             conditions.into_iter().map(|condition| self.format_expr(condition, scanned, &Cell::new(0))).collect(),
         )
     }
@@ -147,7 +147,7 @@ impl<'a> ExprWriter<'a> {
     }
 
     pub fn join_keys(&self, keys: &[JoinKey]) -> Property {
-        join_with_and(
+        Property::all_of(
             keys.iter()
                 .map(|key| format!("({} = {})", self.expr(key.outer.expr()), self.expr(key.inner.expr())))
                 .collect(),
@@ -166,12 +166,8 @@ impl<'a> ExprWriter<'a> {
     }
 }
 
-fn join_with_and(parts: Vec<String>) -> Property {
-    Property::Text(if parts.len() > 1 { format!("({})", parts.join(" AND ")) } else { parts.concat() })
-}
-
 /// Returns the name of a function. FlareDB's own version of a built-in function has the name of the built-in.
-pub(super) fn function_name(oid: u32) -> String {
+pub(crate) fn function_name(oid: u32) -> String {
     let row = pg::catalog::function(pg::overrides::original_oid(oid)).or_else(|| pg::catalog::function(oid));
     row.map_or_else(|| "?".to_owned(), |row| row.name.clone())
 }

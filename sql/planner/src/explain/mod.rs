@@ -5,6 +5,7 @@
 //!                                             └► structured ───► JSON, YAML, XML
 //! ```
 
+mod columnar;
 mod expression;
 mod nodes;
 mod outline;
@@ -16,6 +17,7 @@ mod tree;
 
 use std::time::Duration;
 
+pub(crate) use expression::function_name;
 pub use outline::outline;
 pub use pg::explain::{Format, Options};
 pub use tree::PlanExplainer;
@@ -91,6 +93,11 @@ impl From<usize> for Property {
 }
 
 impl Property {
+    /// Returns conditions as one AND.
+    pub fn all_of(parts: Vec<String>) -> Property {
+        Property::Text(if parts.len() > 1 { format!("({})", parts.join(" AND ")) } else { parts.concat() })
+    }
+
     /// Formats the value without quotes or unit.
     fn to_plain_text(&self) -> String {
         match self {

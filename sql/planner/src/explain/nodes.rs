@@ -40,14 +40,13 @@ impl TreeBuilder<'_> {
                 new("Result").with_property(filter_label(filter), writer.conditions(&filter.conditions, None))
             }
             NodeKind::Project(_) => new("Result"),
-            NodeKind::Columnar(_) => new("Columnar"),
+            NodeKind::Columnar(_) => super::columnar::custom_scan_node(),
             NodeKind::ProjectSet(_) => new("ProjectSet"),
             NodeKind::Limit(_) => new("Limit"),
             NodeKind::Sort(sort) => self.sort(node, sort),
             NodeKind::Distinct(distinct) if distinct.is_sorted => new("Unique"),
-            NodeKind::Distinct(distinct) => {
-                aggregate_node("HashAggregate", "Hashed").with_property("Group Key", writer.group_keys(&distinct.keys))
-            }
+            NodeKind::Distinct(distinct) => aggregate_node("HashAggregate", "Hashed", "Simple")
+                .with_property("Group Key", writer.group_keys(&distinct.keys)),
             NodeKind::Aggregate(aggregate) => self.aggregate(aggregate),
             NodeKind::Window(_) => new("WindowAgg"),
             NodeKind::NestedLoop(nested_loop) => {
@@ -116,7 +115,7 @@ impl TreeBuilder<'_> {
 
     fn aggregate(&self, aggregate: &Aggregate) -> ExplainNode {
         let (title, strategy) = aggregate_title(aggregate);
-        let explain_node = aggregate_node(title, strategy);
+        let explain_node = aggregate_node(title, strategy, "Simple");
 
         let sets = aggregate.grouping_sets.iter().flat_map(|all| &all.sets);
         let sets = sets.map(|set| {
@@ -168,19 +167,25 @@ pub(super) fn aggregate_title(aggregate: &Aggregate) -> (&'static str, &'static 
     }
 }
 
-fn aggregate_node(title: &str, strategy: &str) -> ExplainNode {
-    let mut explain_node = ExplainNode::new("Aggregate").titled(title.to_owned(), "Strategy", strategy);
-    explain_node.identity.push(("Partial Mode", "Simple".into()));
+pub(super) fn aggregate_node(title: &str, strategy: &str, partial_mode: &str) -> ExplainNode {
+    let title = if partial_mode == "Simple" { title.to_owned() } else { format!("{partial_mode} {title}") };
+    let mut explain_node = ExplainNode::new("Aggregate").titled(title, "Strategy", strategy);
+    explain_node.identity.push(("Partial Mode", partial_mode.into()));
     explain_node
 }
 
 pub(super) fn join_title(node_type: &str, join_type: JoinType) -> String {
-    match join_type {
-        JoinType::Inner => node_type.to_owned(),
-        other => format!("{} {other:?} Join", node_type.strip_suffix(" Join").unwrap_or(node_type)),
-    }
+    join_node(node_type, join_type).title
 }
 
 fn join_node(node_type: &str, join_type: JoinType) -> ExplainNode {
-    ExplainNode::new(node_type).titled(join_title(node_type, join_type), "Join Type", &format!("{join_type:?}"))
+    named_join_node(node_type, &format!("{join_type:?}"))
+}
+
+pub(super) fn named_join_node(node_type: &str, join_type: &str) -> ExplainNode {
+    let title = match join_type {
+        "Inner" => node_type.to_owned(),
+        other => format!("{} {other} Join", node_type.strip_suffix(" Join").unwrap_or(node_type)),
+    };
+    ExplainNode::new(node_type).titled(title, "Join Type", join_type)
 }

@@ -31,11 +31,15 @@ fn add_node(node: &Node, mut depth: usize, text: &mut String) {
         depth += 1;
     }
 
-    // The input of a columnar node is only its fallback.
-    if !matches!(*node.kind, NodeKind::Columnar(_)) {
-        for input in node.inputs() {
-            add_node(input, depth, text);
+    // The input of a columnar node is only its fallback. The engine reads the same tables, in the order of their keys.
+    if matches!(*node.kind, NodeKind::Columnar(_)) {
+        for title in columnar_scans(node) {
+            text.extend(std::iter::repeat_n("  ", depth).chain([title.as_str(), "\n"]));
         }
+        return;
+    }
+    for input in node.inputs() {
+        add_node(input, depth, text);
     }
 }
 
@@ -50,7 +54,7 @@ fn title(node: &Node) -> Option<String> {
         NodeKind::PastScan(scan) => return Some(format!("Past Scan on {}", scan.alias)),
         NodeKind::CteScan(scan) => return Some(format!("CTE Scan on {}", scan.alias)),
         NodeKind::FunctionScan(scan) => return Some(format!("Function Scan on {}", scan.alias)),
-        NodeKind::Columnar(_) => return Some(format!("Columnar on {}", scanned_tables(node).join(", "))),
+        NodeKind::Columnar(_) => super::columnar::TITLE,
         NodeKind::Sort(sort) => sort_title(sort),
         NodeKind::Aggregate(aggregate) => aggregate_title(aggregate).0,
         NodeKind::Distinct(distinct) if distinct.is_sorted => "Unique",
@@ -71,16 +75,21 @@ fn title(node: &Node) -> Option<String> {
     Some(title.to_owned())
 }
 
-/// Returns the names of the tables that a plan scans, sorted.
-fn scanned_tables(node: &Node) -> Vec<&str> {
+/// Returns the titles of the scans by which the columnar engine reads the tables of a plan, sorted.
+fn columnar_scans(node: &Node) -> Vec<String> {
     if let NodeKind::Scan(scan) = &*node.kind {
-        return vec![scan.table.name.as_str()];
+        let is_by_key = matches!(&scan.access, Access::Index(read) if read.bounds.index.is_none());
+        return vec![if is_by_key && node.outer_columns.is_empty() {
+            scan_title(scan)
+        } else {
+            on_table("Seq Scan", scan)
+        }];
     }
 
-    let mut names = Vec::from_iter(node.inputs().into_iter().flat_map(scanned_tables));
-    names.sort_unstable();
-    names.dedup();
-    names
+    let mut titles = Vec::from_iter(node.inputs().into_iter().flat_map(columnar_scans));
+    titles.sort_unstable();
+    titles.dedup();
+    titles
 }
 
 fn scan_title(scan: &Scan) -> String {
@@ -99,7 +108,10 @@ fn scan_title(scan: &Scan) -> String {
             format!("Bitmap Heap Scan using {}", sources.join(", "))
         }
     };
+    on_table(&method, scan)
+}
 
+fn on_table(method: &str, scan: &Scan) -> String {
     if scan.alias == scan.table.name {
         return format!("{method} on {}", scan.table.name);
     }

@@ -1,7 +1,7 @@
 //! Gives each node of a plan in JSON, YAML or XML the keys that PostgreSQL always has. Programs read them unchecked.
 //!
 //! Some nodes are only parts of the node above them, and are neither costed nor measured by themselves: the operators
-//! of the columnar engine, and the index scans of a bitmap scan. Their costs and times count in that node, and are 0
+//! of the columnar engine, and the index scans of a bitmap scan. Their costs count in that node, and are 0
 //! here, so that a program which subtracts a node's inputs from it gets its share. Where they have no rows of their own,
 //! they show their parent's.
 
@@ -37,20 +37,10 @@ pub(super) fn complete(node: &mut ExplainNode, options: Options) {
     add_default_properties(node, options);
 
     for (_, child) in &mut node.children {
-        if child.estimate.is_none() {
-            let rows = take_estimated_rows(child).unwrap_or(estimate.rows);
-            child.estimate = Some(Estimate { rows, ..Estimate::default() });
-        }
+        child.estimate.get_or_insert(Estimate { rows: estimate.rows, ..Estimate::default() });
         child.actual.get_or_insert_with(|| Instrumentation { loops, rows, ..Instrumentation::default() });
         complete(child, options);
     }
-}
-
-/// Removes the estimate that an operator of the columnar engine has among its properties.
-fn take_estimated_rows(node: &mut ExplainNode) -> Option<f64> {
-    let at = node.properties.iter().position(|(key, _)| *key == "Plan Rows")?;
-    let (_, Property::Number(rows, _)) = node.properties.remove(at) else { return None };
-    Some(rows)
 }
 
 fn add_default_properties(node: &mut ExplainNode, options: Options) {
@@ -67,6 +57,12 @@ fn add_default_properties(node: &mut ExplainNode, options: Options) {
     }
     if matches!(find(&node.identity, "Node Type"), Some(Property::Text(kind)) if kind.ends_with("Append")) {
         node.properties.push(("Subplans Removed", Property::Integer(0)));
+    }
+
+    if matches!(find(&node.identity, "Node Type"), Some(Property::Text(kind)) if kind == "Gather") {
+        node.properties.push(("Single Copy", Property::Bool(false)));
+        let workers = find(&node.properties, "Workers Planned").filter(|_| options.analyze).cloned();
+        node.properties.extend(workers.map(|workers| ("Workers Launched", workers)));
     }
 
     if options.analyze

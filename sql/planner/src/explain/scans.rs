@@ -1,14 +1,11 @@
 //! EXPLAIN output for the nodes that read tables.
 
-use catalog::descriptor::ROW_ID_COLUMN;
+use catalog::{TableDescriptor, descriptor::ROW_ID_COLUMN};
 use pg::{eval::RowEnvironment, quoted, tree::ExprKind};
 
 use super::expression::function_name;
 use super::{ExplainNode, Property, tree::TreeBuilder};
-use crate::plan::{
-    Access, ColumnarOperator, ColumnarScan, IndexBounds, IndexScan, Instrumentation, KeySet, Node, PastScan, Scalar,
-    Scan, SystemRelation, SystemScan,
-};
+use crate::plan::{Access, IndexBounds, IndexScan, KeySet, PastScan, Scalar, Scan, SystemRelation, SystemScan};
 
 /// Appends the table or function that a node reads or writes to its title, as in `Seq Scan on orders o`. `key` is the
 /// property that holds `name` in the JSON, YAML and XML formats.
@@ -31,12 +28,15 @@ pub(super) fn with_target(
 }
 
 pub(super) fn index_name<'a>(scan: &'a Scan, bounds: &'a IndexBounds) -> &'a str {
-    let name = bounds.index.as_ref().map(|index| &index.descriptor.name).or(scan.table.primary_key.as_ref());
-    name.map_or(ROW_ID_COLUMN, String::as_str)
+    bounds.index.as_ref().map_or(primary_index_name(&scan.table), |index| &index.descriptor.name)
+}
+
+pub(super) fn primary_index_name(table: &TableDescriptor) -> &str {
+    table.primary_key.as_deref().unwrap_or(ROW_ID_COLUMN)
 }
 
 /// Returns the node of a scan of this kind that reads the index `name`.
-fn index_scan_node(kind: &str, name: &str, is_backward: bool) -> ExplainNode {
+pub(super) fn index_scan_node(kind: &str, name: &str, is_backward: bool) -> ExplainNode {
     let title = format!("{kind}{} using {}", if is_backward { " Backward" } else { "" }, quoted(name));
     let mut explain_node =
         ExplainNode::new(kind).titled(title, "Scan Direction", if is_backward { "Backward" } else { "Forward" });
@@ -148,57 +148,5 @@ impl TreeBuilder<'_> {
         self.on_relation(ExplainNode::new("Past Scan"), &table.schema, &table.name, &scan.alias)
             .with_property("As Of", table.time.as_str().into())
             .with_property("Scan Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
-    }
-
-    /// Explains a columnar node. Its fallback row plan is shown too if it ran, or if the engine has no operators to
-    /// show.
-    pub(super) fn describe_columnar(&mut self, node: &Node, scan: &ColumnarScan) -> ExplainNode {
-        let mut explain_node = self.describe(node);
-        let measured = self.input.instrumentation;
-        let operators = measured.get(node.id).and_then(|instrumentation| instrumentation.columnar.as_ref());
-        explain_node.children.extend(operators.map(|top| ("Outer", self.columnar_operator(top))));
-
-        if operators.is_none()
-            || measured.get(scan.row_plan.id).is_some_and(|instrumentation| instrumentation.loops > 0)
-        {
-            let subplan_name = Some("Row Plan".to_owned());
-            let row_plan = ExplainNode { subplan_name, ..self.node(&scan.row_plan, &scan.row_plan.output) };
-            explain_node.children.push(("SubPlan", row_plan));
-        }
-        explain_node
-    }
-
-    fn columnar_operator(&self, operator: &ColumnarOperator) -> ExplainNode {
-        let ColumnarOperator { name, detail, .. } = operator;
-        let mut explain_node = ExplainNode::new(name);
-        if !detail.is_empty() {
-            explain_node = explain_node.titled(format!("{name}: {detail}"), "Detail", detail);
-        }
-
-        let total = operator.time.unwrap_or_default();
-        explain_node.actual =
-            operator.rows.map(|rows| Instrumentation { loops: 1, rows: rows as u64, total, ..Default::default() });
-
-        let estimated_rows = operator.estimated_rows.filter(|_| self.input.options.costs);
-        explain_node.properties.extend(estimated_rows.map(|rows| ("Plan Rows", Property::Number(rows as f64, 0))));
-        explain_node.properties.extend(operator.bytes.map(|bytes| ("Actual Bytes", bytes.into())));
-        explain_node.properties.extend(operator.rows_read.map(|rows| ("Rows Read", rows.into())));
-        let nodes = Some(&operator.nodes).filter(|nodes| !nodes.is_empty());
-        explain_node.properties.extend(nodes.map(|nodes| ("Nodes", Property::List(nodes.clone()))));
-        explain_node.properties.extend(operator.bytes_sent.map(|bytes| ("Bytes Sent", bytes.into())));
-        if let Some(trips) = &operator.trips {
-            explain_node.add_round_trips(trips);
-        }
-
-        for (at, input) in operator.inputs.iter().enumerate() {
-            let relationship = match at {
-                _ if input.name == "InitPlan" => "InitPlan",
-                0 => "Outer",
-                1 if name.contains("Join") => "Inner",
-                _ => "Member",
-            };
-            explain_node.children.push((relationship, self.columnar_operator(input)));
-        }
-        explain_node
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct TreeBuilder<'a> {
     pub writer: ExprWriter<'a>,
     /// The subplans that are shown already.
     shown_subplans: BTreeSet<usize>,
+    /// Whether a row plan is being shown in place of the columnar engine's, and so without nodes of that engine.
+    pub skips_columnar_nodes: bool,
 }
 
 impl PlanExplainer<'_> {
@@ -49,7 +51,8 @@ impl PlanExplainer<'_> {
         let session = self.runtime.current_session_snapshot();
         let deparser = Deparser::display(self.runtime.catalog(), &session, false).on_one_line();
         let writer = ExprWriter::new(self.plan, deparser, self.options.verbose);
-        let mut builder = TreeBuilder { input: self, writer, shown_subplans: BTreeSet::new() };
+        let mut builder =
+            TreeBuilder { input: self, writer, shown_subplans: BTreeSet::new(), skips_columnar_nodes: false };
         let mut top = builder.node(&self.plan.root, &self.plan.output);
 
         let refusals = self.plan.columnar_refusals.iter().filter(|_| self.options.verbose);
@@ -79,6 +82,7 @@ impl TreeBuilder<'_> {
         let mut explain_node = match &*node.kind {
             NodeKind::Project(project) => self.build_without_output(&project.input),
             NodeKind::Filter(filter) if let Some(explain_node) = self.inline_filter(filter) => explain_node,
+            NodeKind::Columnar(scan) if self.skips_columnar_nodes => return self.build_without_output(&scan.row_plan),
             NodeKind::Columnar(scan) => self.describe_columnar(node, scan),
             _ => {
                 let mut explain_node = self.describe(node);
@@ -167,7 +171,7 @@ pub(super) fn filter_label(filter: &Filter) -> &'static str {
 }
 
 /// Wraps a hash join's inner input in a Hash node, as PostgreSQL shows it.
-fn hash_node(input: ExplainNode, size: Option<HashTableSize>) -> ExplainNode {
+pub(super) fn hash_node(input: ExplainNode, size: Option<HashTableSize>) -> ExplainNode {
     ExplainNode {
         estimate: input.estimate.map(|estimate| crate::plan::Estimate { startup: estimate.total, ..estimate }),
         actual: input.actual.clone().map(|actual| Instrumentation { startup: actual.total, ..actual }),

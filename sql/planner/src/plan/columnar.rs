@@ -19,6 +19,7 @@ use pg::{
 use table::{reader::Reader, spill::SpillSpace, statistics::TableStatistics};
 
 use super::Node;
+use crate::explain::Properties;
 
 /// The values of the settings `flaredb.columnar` and `flaredb.distribute`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -166,29 +167,67 @@ pub trait ColumnarRun: Send {
     fn explain(&self) -> ColumnarOperator;
 }
 
+/// The node of PostgreSQL that does the work of a [`ColumnarOperator`].
+#[derive(Clone, Debug)]
+pub enum OperatorKind {
+    /// A node that its type describes, such as `Sort`.
+    Plain(&'static str),
+    /// A scan of a table in the order of its primary key.
+    Scan {
+        /// The table.
+        table: Table,
+        /// Its name in the statement.
+        alias: String,
+        /// The conditions that bound the key; none for a sequential scan.
+        key_conditions: Vec<String>,
+    },
+    /// A join of the first input, the outer one, with the second.
+    Join {
+        /// The node type, such as `Hash Join`.
+        method: &'static str,
+        /// The value of `Join Type`.
+        join_type: &'static str,
+    },
+    /// An aggregation.
+    Aggregate {
+        /// Whether it has GROUP BY.
+        has_keys: bool,
+        /// The value of `Partial Mode`.
+        partial_mode: &'static str,
+    },
+}
+
+impl Default for OperatorKind {
+    fn default() -> Self {
+        OperatorKind::Plain("Result")
+    }
+}
+
 /// An operator of the columnar engine, as EXPLAIN shows it.
 #[derive(Clone, Debug, Default)]
 pub struct ColumnarOperator {
-    /// The operator's name.
-    pub name: String,
-    /// A description of the operator's tables, keys and expressions.
-    pub detail: String,
+    /// What it does.
+    pub kind: OperatorKind,
+    /// Its keys and other details. Empty ones are not shown.
+    pub properties: Properties,
+    /// The conditions that its rows must pass.
+    pub filter: Vec<String>,
     /// The expected number of rows.
-    pub estimated_rows: Option<u64>,
+    pub estimated_rows: Option<f64>,
     /// The number of rows that the operator returned.
     pub rows: Option<usize>,
-    /// The number of rows that a scan has read.
-    pub rows_read: Option<usize>,
-    /// For an exchange between nodes: the addresses of the nodes that run the stage below it.
-    pub nodes: Vec<String>,
-    /// For an exchange between nodes: the bytes that it has moved over the network.
-    pub bytes_sent: Option<usize>,
+    /// The number of rows that `filter` has tested.
+    pub rows_before_filter: Option<usize>,
     /// The operator's compute time, excluding its inputs.
-    pub time: Option<Duration>,
-    /// The total size of the batches that the operator returned, in bytes.
-    pub bytes: Option<usize>,
+    pub time: Duration,
+    /// The bytes that it has written to temporary files.
+    pub spilled_bytes: usize,
     /// A scan's requests to the stores.
     pub trips: Option<kv::RoundTrips>,
     /// The operator's inputs.
     pub inputs: Vec<ColumnarOperator>,
+    /// For the top operator: the subqueries that run once before it.
+    pub init_plans: Vec<ColumnarOperator>,
+    /// For the top operator: why the engine has left the block to the row executor.
+    pub failure: Option<String>,
 }

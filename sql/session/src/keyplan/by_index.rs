@@ -21,6 +21,7 @@ use super::{
     access::{Bound, KeyValue},
     execution_state::ExecutionState,
     run::{Rows, passes_filter, project},
+    scan_review::ScanReview,
 };
 
 /// Rows fetched at a time.
@@ -117,6 +118,7 @@ pub struct IndexRead {
     params: Vec<Datum>,
     now_us: i64,
     format_settings: FormatSettings,
+    review: ScanReview,
 }
 
 enum IndexEntrySource {
@@ -161,6 +163,7 @@ impl IndexRead {
             params: state.params.to_vec(),
             now_us: state.now_us,
             format_settings: state.settings.clone(),
+            review: ScanReview::new(plan, state),
         })
     }
 
@@ -185,6 +188,7 @@ impl IndexRead {
         }
 
         self.remaining_limit = self.remaining_limit.map(|left| left - rows.count);
+        self.review.rows_kept += rows.count as u64;
         Ok(Some(rows))
     }
 
@@ -218,6 +222,7 @@ impl IndexRead {
             many => txn.get_many(many).await?,
         };
 
+        self.review.count_rows_read(keys.len());
         for (key, value) in keys.into_iter().zip(stored_rows) {
             match value {
                 Some(value) => self.pending_rows.push((key, value)),

@@ -25,6 +25,7 @@ mod lock_filter;
 mod long_values;
 pub mod returning;
 pub mod run;
+mod scan_review;
 mod speculation;
 pub mod stored;
 

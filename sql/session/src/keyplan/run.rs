@@ -32,6 +32,7 @@ use super::{
     index_only,
     long_values::{DecodedRow, RowSelector, fetch_values_of_failing_rows},
     returning::Projection,
+    scan_review::ScanReview,
     stored::StoredRows,
 };
 
@@ -304,6 +305,7 @@ pub struct RangeScan {
     params: Vec<Datum>,
     now_us: i64,
     format_settings: FormatSettings,
+    review: ScanReview,
 }
 
 impl RangeScan {
@@ -318,10 +320,12 @@ impl RangeScan {
             params: state.params.to_vec(),
             now_us: state.now_us,
             format_settings: state.settings.clone(),
+            review: ScanReview::new(plan, state),
         })
     }
 
     fn queue_rows(&mut self, mut rows: Vec<(Bytes, Bytes)>) {
+        self.review.count_rows_read(rows.len());
         if let KeyPlan::Read(plan) = &*self.plan {
             let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
             plan.selector().discard_rejected_rows(&mut rows, &env);
@@ -348,6 +352,7 @@ impl RangeScan {
         let mut rows = Rows::default();
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.format_settings };
         project(plan, stored_rows.iter().map(|(key, value)| (key, value)), &env, &mut rows)?;
+        self.review.rows_kept += rows.count as u64;
         Ok(Some(RangePage::Computed(rows)))
     }
 }

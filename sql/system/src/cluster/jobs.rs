@@ -1,6 +1,7 @@
 //! The rows of the system table `flaredb.jobs`.
 
 use std::collections::BTreeMap;
+use table::codec::key_text::table_of;
 
 use catalog::{
     CatalogSnapshot,
@@ -16,10 +17,7 @@ use proto::{
 };
 use table::codec::key_text::HIDDEN;
 
-use super::{
-    rows::{int_datum, table_containing_key},
-    sessions::timestamp_datum,
-};
+use super::{rows::int_datum, sessions::timestamp_datum};
 
 /// Adds a row for each background job. A job's error message may contain a key or a value, so only those see it who
 /// may read the job's whole table, or whose statement the job is.
@@ -34,7 +32,7 @@ pub(super) async fn add_job_rows(
         BTreeMap::from_iter(branches.map(|branch| (table_prefix(SQL_KEYSPACE, branch.unique_id()), branch.name)));
 
     for job in jobs::list(client).await? {
-        let table = table_containing_key(catalog, &job.key);
+        let table = table_of(catalog, &job.key);
         let is_own = job.role_oid != 0 && catalog.acts_as(catalog.user(), job.role_oid);
         let sees_errors =
             catalog.is_superuser() || is_own || table.is_some_and(|table| catalog.has_whole(table, acl::SELECT));

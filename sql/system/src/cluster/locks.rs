@@ -9,15 +9,16 @@ use catalog::{
     table_locks::{Mode, Modes, record::table_of_queue},
     types::Datum,
 };
+use diagnosis::events::{locked_object, locked_table};
 use gateway::advisory::Name;
 use proto::{
     StoreId, Timestamp,
     wire::{RowLockMode, RowLockStatus, SessionStatus, TableUse},
 };
-use table::codec::Xmin;
+use table::codec::{Xmin, key_text::table_of};
 
 use super::{
-    rows::{format_key, int_datum, table_containing_key},
+    rows::int_datum,
     sessions::{LockOwners, assigned_xid, shown_xid},
 };
 
@@ -42,17 +43,9 @@ pub(super) fn add_row_lock(
     catalog: &CatalogSnapshot,
     owners: &LockOwners,
 ) {
-    let table = match table_of_queue(&lock.key) {
-        Some(id) => catalog.by_id(id.oid).filter(|_| id.database == catalog.database_id()),
-        None => table_containing_key(catalog, &lock.key),
-    };
+    let table = locked_table(catalog, &lock.key);
     let table_field = |field: fn(&Table) -> &str| table.map_or(Datum::Null, |table| text(field(table)));
-    let row = match (Name::of_queue(&lock.key), table_of_queue(&lock.key)) {
-        (Some(Name::One(key)), _) => text(format!("advisory lock {key}")),
-        (Some(Name::Two(first, second)), _) => text(format!("advisory lock {first}, {second}")),
-        (None, Some(_)) => text("table lock"),
-        (None, None) => format_key(catalog, &lock.key),
-    };
+    let row = locked_object(catalog, &lock.key).map_or(Datum::Null, text);
     let waits_for: Vec<String> = lock.waits_for.iter().map(|holder| transaction_label(*holder)).collect();
 
     rows.push(&[
@@ -242,7 +235,7 @@ pub(super) fn add_pg_lock(
         return;
     }
 
-    let relation = table_containing_key(catalog, &lock.key).map_or(Datum::Null, |table| Datum::Oid(table.id));
+    let relation = table_of(catalog, &lock.key).map_or(Datum::Null, |table| Datum::Oid(table.id));
     rows.push(&[
         ("locktype", text("tuple")),
         ("database", owners.database_of_txn(lock.owner)),

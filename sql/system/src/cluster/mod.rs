@@ -12,6 +12,8 @@
 //!   flaredb.sessions       a row for each session of pg_stat_activity, with the store on whose node it runs
 //!   flaredb.statements     a row for each kind of statement that has run, while some database has pg_stat_statements
 //!   flaredb.statement_plans    a row for each recent plan of such a statement
+//!   flaredb.wait_history   a row for each sample of an active session
+//!   flaredb.findings       a row for each cause of slowness that the last minutes show
 //!   flaredb.stashed_advice     a row for each entry of an advice stash, and one for each empty stash
 //!   flaredb.jobs           a row for each background job of any node that runs, or has ended lately
 //!   flaredb.tasks          a row for each standing task of each node: its kind, its state and its failures
@@ -27,9 +29,9 @@
 //!
 //! The rows of these views are fetched when a statement runs. They are not part of a catalog snapshot.
 
+mod diagnosis;
 mod dropped;
 mod jobs;
-pub mod lock_waits;
 mod locks;
 mod prepared;
 pub mod replication;

@@ -1,4 +1,4 @@
-//! The rows of `pg_prepared_xacts`, and the table locks of prepared transactions.
+//! The rows of `pg_prepared_xacts`.
 
 use catalog::{
     CatalogSnapshot,
@@ -8,7 +8,6 @@ use catalog::{
     types::Datum,
 };
 use kv::PreparedState;
-use proto::wire::TableUse;
 
 use super::sessions::timestamp_datum;
 
@@ -36,9 +35,4 @@ pub(super) async fn add_rows(rows: &mut SystemTable, client: &kv::Client, catalo
         ]);
     }
     Ok(())
-}
-
-/// Returns the table locks of all prepared transactions.
-pub(super) async fn table_locks(client: &kv::Client) -> SqlResult<Vec<TableUse>> {
-    Ok(prepared::read_all(client).await?.into_iter().flat_map(|record| record.table_locks).collect())
 }

@@ -17,7 +17,7 @@ use proto::{
         gateway_request::Body,
     },
 };
-use table::codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visible_part};
+use table::codec::key_text::{index_name, shown_to_user, table_of, visible_part};
 
 use super::{
     View, locks,
@@ -100,6 +100,8 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::PausedJobs => add_paused_job_rows(&mut rows, catalog),
         View::Dropped => super::dropped::add_dropped_rows(&mut rows, client, catalog).await?,
         View::Usage => super::usage::add_usage_rows(&mut rows, client, catalog).await?,
+        View::WaitHistory => super::diagnosis::add_history_rows(&mut rows, client, catalog).await?,
+        View::Findings => super::diagnosis::add_finding_rows(&mut rows, client, catalog).await?,
         View::Tasks => super::tasks::add_task_rows(&mut rows, client, catalog).await?,
         View::Shortcuts => add_shortcut_rows(&mut rows, client).await?,
         View::Sessions => sessions::add_host_rows(&mut rows, client.gateways().await?),
@@ -255,20 +257,9 @@ async fn all_regions(pd: &dyn kv::Pd) -> Result<Vec<RegionStatus>, SqlError> {
     }
 }
 
-/// Returns the table whose key range contains `key`.
-pub(super) fn table_containing_key<'a>(catalog: &'a CatalogSnapshot, key: &[u8]) -> Option<&'a Table> {
-    let (keyspace_id, storage_id, _) = keyspace::split_table_prefix(key)?;
-    catalog.table_with_storage(storage_id).filter(|_| keyspace_id == keyspace::SQL_KEYSPACE)
-}
-
 /// Formats a key as its columns' values, if the current user may read them.
-pub(super) fn format_key(catalog: &CatalogSnapshot, key: &[u8]) -> Datum {
-    match table_containing_key(catalog, key) {
-        Some(table) if key.len() <= keyspace::PREFIX_LEN => text(format!("start of {}", table.shown_name())),
-        Some(table) if is_readable(catalog, table, key) => text(shown_border(table, key)),
-        Some(_) => text(HIDDEN),
-        None => Datum::Null,
-    }
+fn format_key(catalog: &CatalogSnapshot, key: &[u8]) -> Datum {
+    shown_to_user(catalog, key).map_or(Datum::Null, text)
 }
 
 /// Adds the row of a region. `tables` are those of `catalog`, ordered by storage id.
@@ -283,7 +274,7 @@ fn add_region_row(
     let range = region.range.unwrap_or_default();
     let epoch = region.epoch.unwrap_or_default();
     let load = status.load.unwrap_or_default();
-    let table = table_containing_key(catalog, &range.start_key);
+    let table = table_of(catalog, &range.start_key);
 
     // The names of all tables that overlap the region, in key order.
     let whole = KeyRange::from(range.clone());
@@ -297,9 +288,8 @@ fn add_region_row(
         let secondary = index_name(t, &range.start_key).map(str::to_owned);
         secondary.or_else(|| t.primary_key.clone())
     });
-    let visible = |key: &[u8]| {
-        text(hex::encode(visible_part(catalog, table_containing_key(catalog, key).map(|table| &**table), key)))
-    };
+    let visible =
+        |key: &[u8]| text(hex::encode(visible_part(catalog, table_of(catalog, key).map(|table| &**table), key)));
 
     rows.push(&[
         ("region_id", int_datum(region.id)),

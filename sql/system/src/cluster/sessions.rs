@@ -12,9 +12,11 @@ use catalog::{
     system_table::{SystemTable, int4, oid, text},
     types::Datum,
 };
+use diagnosis::events;
+use kv::waits::WaitEvent;
 use proto::{
     StoreId, Timestamp,
-    wire::{AdmissionWait, GatewayResponse, Progress, RowLockStatus, SessionState, SessionStatus},
+    wire::{GatewayResponse, Progress, RowLockStatus, SessionState, SessionStatus},
 };
 use table::codec::Xmin;
 
@@ -131,21 +133,17 @@ pub(super) fn add_activity_rows(
     locks: &[(StoreId, RowLockStatus)],
     writers: &BTreeSet<u64>,
 ) {
-    let waiting: BTreeSet<u64> = locks.iter().filter(|(_, lock)| !lock.granted).map(|(_, lock)| lock.owner).collect();
+    // A session does not know what its request waits for on another node.
+    let queued = locks.iter().filter(|(_, lock)| !lock.granted && lock.owner != 0);
+    let queued = BTreeMap::from_iter(queued.map(|(_, lock)| (lock.owner, events::of_lock_queue(&lock.key))));
     for (_, session) in sessions {
-        let wait_event = if waiting.contains(&session.transaction) {
-            Some(("Lock", "tuple"))
-        } else if waiting.contains(&session.advisory_owner) {
-            Some(("Lock", "advisory"))
-        } else if !session.safe_snapshot_blockers.is_empty() {
-            Some(("IPC", "SafeSnapshot"))
-        } else {
-            match session.admission_wait() {
-                AdmissionWait::Cpu => Some(("Admission", "CPU")),
-                AdmissionWait::Memory => Some(("Admission", "Memory")),
-                AdmissionWait::None => awaits_client(session).then_some(("Client", "ClientRead")),
-            }
-        };
+        let wait_event =
+            events::names(match queued.get(&session.transaction).or(queued.get(&session.advisory_owner)) {
+                Some(event) => *event,
+                None if !session.safe_snapshot_blockers.is_empty() => WaitEvent::SafeSnapshot,
+                None if awaits_client(session) => WaitEvent::ClientRead,
+                None => session.wait_event(),
+            });
 
         let public = [
             ("datid", Datum::Oid(session.database_id)),

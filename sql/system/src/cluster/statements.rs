@@ -19,6 +19,8 @@ fn may_see_statement(catalog: &CatalogSnapshot, status: &StatementStatus) -> boo
 /// Adds a statement's row. Without `pg_read_all_stats`, the text and query id of other roles' statements are hidden.
 pub(super) fn add_statement_row(rows: &mut SystemTable, catalog: &CatalogSnapshot, status: &StatementStatus) {
     let may_see = may_see_statement(catalog, status);
+    let times = status.times.unwrap_or_default();
+    let ms = |nanos: u64| Datum::Float8(nanos as f64 / 1e6);
     rows.push(&[
         ("role_oid", oid(status.role_oid)),
         ("database_oid", oid(status.database_oid)),
@@ -33,6 +35,14 @@ pub(super) fn add_statement_row(rows: &mut SystemTable, catalog: &CatalogSnapsho
         ("mean_ms", Datum::Float8(status.mean_ms)),
         ("stddev_ms", Datum::Float8((status.squares / status.calls as f64).sqrt())),
         ("sequential_round_trips", int_datum(status.sequential_round_trips)),
+        ("rows_read", int_datum(status.rows_read)),
+        ("cpu_ms", ms(times.cpu)),
+        ("cpu_wait_ms", ms(times.cpu_wait)),
+        ("lock_ms", ms(times.lock)),
+        ("other_nodes_ms", ms(times.other_nodes)),
+        ("raft_and_disk_ms", ms(times.raft_and_disk)),
+        ("admission_ms", ms(times.admission)),
+        ("other_ms", ms(times.other)),
     ]);
 }
 

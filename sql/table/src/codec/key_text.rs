@@ -1,14 +1,14 @@
 //! Formats keys as readable text, for EXPLAIN and for region boundaries. Pure logic, without I/O.
 
 use catalog::{
-    CatalogSnapshot, TableDescriptor,
+    CatalogSnapshot, Table, TableDescriptor,
     descriptor::IndexDescriptor,
     role::acl,
     types::{Datum, FormatSettings, text},
 };
 use proto::{
     KeyRange,
-    keyspace::{PREFIX_LEN, SQL_KEYSPACE, split_prefix},
+    keyspace::{PREFIX_LEN, SQL_KEYSPACE, split_prefix, split_table_prefix},
 };
 
 use super::{KeyForm, key};
@@ -41,6 +41,23 @@ pub fn visible_part<'a>(catalog: &CatalogSnapshot, table: Option<&TableDescripto
     }
     let keyspace = SQL_KEYSPACE.to_be_bytes();
     &key[..key.len().min(if key.starts_with(&keyspace) { PREFIX_LEN } else { keyspace.len() })]
+}
+
+/// Returns the table of `catalog` whose key range contains `key`.
+pub fn table_of<'a>(catalog: &'a CatalogSnapshot, key: &[u8]) -> Option<&'a Table> {
+    let (keyspace, storage_id, _) = split_table_prefix(key)?;
+    catalog.table_with_storage(storage_id).filter(|_| keyspace == SQL_KEYSPACE)
+}
+
+/// Formats a key as its columns' values, if the current user may read them. `None` if it is in no table of `catalog`.
+pub fn shown_to_user(catalog: &CatalogSnapshot, key: &[u8]) -> Option<String> {
+    let table = table_of(catalog, key)?;
+    Some(match index_name(table, key) {
+        Some(index) if key.len() <= PREFIX_LEN => format!("start of {index}"),
+        None if key.len() <= PREFIX_LEN => format!("start of {}", table.shown_name()),
+        _ if is_readable(catalog, table, key) => shown_border(table, key),
+        _ => HIDDEN.to_owned(),
+    })
 }
 
 /// Formats a range of an index's keys.

@@ -25,7 +25,7 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use proto::wire::{CounterStatus, CountersRequest, gateway_request::Body};
 
-pub use self::session::{ScanCounter, SessionCounters};
+pub use self::session::{IndexCandidate, ScanCounter, SessionCounters, WastefulScan};
 
 /// The kinds of counters. Each counter belongs to an oid. The numeric values are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -290,7 +290,13 @@ pub async fn clear_modified_rows(client: &kv::Client, table: RelationId) -> SqlR
 
 /// The counters summed over all gateways that answered.
 #[derive(Debug)]
-pub struct Totals(BTreeMap<(u32, u64), u64>);
+pub struct Totals {
+    sums: BTreeMap<(u32, u64), u64>,
+    /// The number of gateways that have answered.
+    pub gateways: usize,
+    /// Since when all of them have counted, in microseconds since 1970.
+    pub since_us: u64,
+}
 
 impl Totals {
     /// Fetches all gateways' counters of a database, or those of [`SHARED_SCOPE`], and sums them. Unless
@@ -304,11 +310,12 @@ impl Totals {
             let is_time = status.counter == Counter::ResetTime as u32;
             *sum = if is_time { status.value.max(*sum) } else { sum.wrapping_add(status.value) };
         }
-        Ok(Totals(sums))
+        let since_us = answers.iter().map(|answer| answer.counted_since_us).max().unwrap_or(0);
+        Ok(Totals { sums, gateways: answers.len(), since_us })
     }
 
     /// Returns the cluster-wide value of a counter, or `None` if no gateway has it.
     pub fn get(&self, counter: Counter, id: impl Into<u64>) -> Option<u64> {
-        self.0.get(&(counter as u32, id.into())).copied()
+        self.sums.get(&(counter as u32, id.into())).copied()
     }
 }

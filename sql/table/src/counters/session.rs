@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -14,6 +14,8 @@ use proto::{placement::WRITE_ACCESSES, wire::CounterStatus};
 
 use super::{Counter, Counters, NodeCounters, SessionCatalog};
 
+/// The most wasteful scans that one statement reports, such as those of a function in a loop.
+const MAX_WASTEFUL_SCANS: usize = 32;
 /// The counters of written rows.
 const WRITES: [Counter; 3] = [Counter::Inserted, Counter::Updated, Counter::Deleted];
 /// The counters that a prepared transaction keeps in its record until it has an outcome.
@@ -81,6 +83,41 @@ pub struct ScanCounter {
 impl Drop for ScanCounter {
     fn drop(&mut self) {
         self.session.add(Counter::ScannedRows, self.table, self.rows);
+        self.session.count_rows_read(self.rows);
+    }
+}
+
+/// An index that a table lacks.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct IndexCandidate {
+    /// The table's oid.
+    pub table: u32,
+    /// The [`TableDescriptor::version`] that lacks it.
+    pub table_version: u64,
+    /// Its keys, as CREATE INDEX takes them.
+    pub keys: Vec<String>,
+}
+
+/// A scan that has read many rows for few, and the index that would find those.
+#[derive(Clone, Debug)]
+pub struct WastefulScan {
+    /// The index.
+    pub candidate: IndexCandidate,
+    /// The rows that the scan's query has read.
+    pub rows_read: u64,
+    /// The rows that it has needed of this table.
+    pub rows_kept: u64,
+}
+
+impl WastefulScan {
+    /// No scan of fewer rows is wasteful.
+    pub const MIN_ROWS: u64 = 5_000;
+    /// A wasteful scan reads at least this many rows for each that it needs.
+    const MIN_RATIO: u64 = 50;
+
+    /// Returns whether reading `rows_read` rows for `rows_kept` is wasteful.
+    pub fn is_wasteful(rows_read: u64, rows_kept: u64) -> bool {
+        rows_read >= Self::MIN_ROWS && rows_read / Self::MIN_RATIO >= rows_kept
     }
 }
 
@@ -98,6 +135,11 @@ pub struct SessionCounters {
     /// The value of `track_counts`.
     tracks_counts: AtomicBool,
     catalog: OnceLock<Arc<SessionCatalog>>,
+    /// The rows that the session's scans have read since it began.
+    rows_read: AtomicU64,
+    /// Whether `wasteful_scans` has any, which each statement asks.
+    has_wasteful_scans: AtomicBool,
+    wasteful_scans: Mutex<Vec<WastefulScan>>,
 }
 
 impl SessionCounters {
@@ -107,7 +149,44 @@ impl SessionCounters {
         shared.add(Counter::Sessions, database, 1);
         let levels = Mutex::new(vec![SubtransactionCounts::default()]);
         let tracks_counts = AtomicBool::new(true);
-        SessionCounters { node: node.of(database), shared, database, levels, tracks_counts, catalog: OnceLock::new() }
+        SessionCounters {
+            node: node.of(database),
+            shared,
+            database,
+            levels,
+            tracks_counts,
+            catalog: OnceLock::new(),
+            rows_read: AtomicU64::new(0),
+            has_wasteful_scans: AtomicBool::new(false),
+            wasteful_scans: Mutex::default(),
+        }
+    }
+
+    /// Counts rows that a scan without a [`ScanCounter`] has read.
+    pub fn count_rows_read(&self, rows: u64) {
+        self.rows_read.fetch_add(rows, Ordering::Relaxed);
+    }
+
+    /// Returns the rows that the session's scans have read since it began. Those of a full scan count at its end.
+    pub fn rows_read(&self) -> u64 {
+        self.rows_read.load(Ordering::Relaxed)
+    }
+
+    /// Notes a wasteful scan of the running statement. Only its first few are kept.
+    pub fn record_wasteful_scan(&self, scan: WastefulScan) {
+        let mut scans = self.wasteful_scans.lock();
+        if scans.len() < MAX_WASTEFUL_SCANS {
+            scans.push(scan);
+        }
+        self.has_wasteful_scans.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the wasteful scans since the last call, if there are any.
+    pub fn take_wasteful_scans(&self) -> Option<Vec<WastefulScan>> {
+        self.has_wasteful_scans.load(Ordering::Relaxed).then(|| {
+            self.has_wasteful_scans.store(false, Ordering::Relaxed);
+            std::mem::take(&mut *self.wasteful_scans.lock())
+        })
     }
 
     /// Keeps the gateway from pruning the counters of the temporary objects in `catalog`, the session's committed one.

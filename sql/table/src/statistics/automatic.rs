@@ -2,7 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use catalog::{CatalogSnapshot, LeasedCatalog, RelationId, Table, error::SqlResult, user_types};
+use catalog::{
+    CatalogSnapshot, LeasedCatalog, RelationId, Table,
+    descriptor::annotation::{AnnotationKind, WHOLE},
+    error::SqlResult,
+    user_types,
+};
 use futures::FutureExt;
 use kv::Job;
 
@@ -23,6 +28,13 @@ pub struct StaleTable {
     pub table: Table,
     /// An analysis that has ended within this time is good enough.
     pub interval: Duration,
+}
+
+/// Returns false for a table with `autovacuum_enabled = off`.
+pub fn is_analysed_automatically(table: &Table) -> bool {
+    let mut parameters = table.annotations(AnnotationKind::Parameters, WHOLE);
+    let value = parameters.find_map(|pair| pair.strip_prefix("autovacuum_enabled="));
+    value.and_then(pg::parse::settings::parse_bool).unwrap_or(true)
 }
 
 impl Statistics {
@@ -70,6 +82,9 @@ impl Statistics {
         let Some(table) = catalog.loaded(id.database).and_then(|home| home.by_id(id.oid).cloned()) else {
             return Ok(None);
         };
+        if !is_analysed_automatically(&table) {
+            return Ok(None);
+        }
         let rows = self.of_table(id.database, &table).await?.map_or(0, |statistics| statistics.summary.rows);
 
         // After a bulk load, even a recent analysis by another node is outdated.

@@ -68,7 +68,7 @@ use crate::{
 
 pub use self::{
     analysis::AnalyzeOptions,
-    automatic::StaleTable,
+    automatic::{StaleTable, is_analysed_automatically},
     preload::{BLOCKS_FROM_ROWS, NARROW_BYTES},
     sample::{ColumnSummary, Sampler, Summary},
     sample_column::SampleColumn,

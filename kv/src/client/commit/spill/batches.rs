@@ -29,6 +29,7 @@ use crate::{
     },
     concurrency::read_set::prefix_range,
     planted::Planted,
+    waits::{self, WaitEvent},
 };
 
 /// The most that a transaction buffers while flow control refuses writes. A spill slows the statement that
@@ -287,7 +288,7 @@ impl Txn {
         };
 
         let result = match flush {
-            Some(flush) => flush.await.unwrap_or(Err(Error::Aborted)),
+            Some(flush) => waits::during(WaitEvent::SyncRep, flush).await.unwrap_or(Err(Error::Aborted)),
             None => locks_guard.prewrite_batch(&batch).await,
         };
         if let Err(error) = result {

@@ -121,8 +121,10 @@ impl Operator for ScanState {
             }
 
             let step = self.cursor.step();
-            if let (Step::Row(..), Some(counter)) = (&step, &mut self.seq_scan_counter) {
-                counter.rows += 1;
+            match (&step, &mut self.seq_scan_counter) {
+                (Step::Row(..), Some(counter)) => counter.rows += 1,
+                (Step::Row(..), None) => execution.state.reader.counters().count_rows_read(1),
+                _ => {}
             }
 
             match step {

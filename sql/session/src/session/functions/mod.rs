@@ -27,6 +27,7 @@ use gateway::{
     backend::Backend,
     jobs::JobAction,
 };
+use kv::waits::{self, WaitEvent};
 use proto::wire::SignalRequest;
 
 use super::{
@@ -146,7 +147,7 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
             let duration = sleep_duration(access.gateway, arguments);
             if !duration.is_zero() {
-                access.gateway.config().clock.sleep(duration).await;
+                waits::during(WaitEvent::Sleep, access.gateway.config().clock.sleep(duration)).await;
             }
             Ok(void_datum())
         }
@@ -201,6 +202,30 @@ fn port(address: &str) -> Datum {
     address.parse::<SocketAddr>().map_or(Datum::Null, |address| Datum::Int4(address.port().into()))
 }
 
+impl crate::Session {
+    /// Sends `signal` with the privileges that `pg_cancel_backend` and `pg_terminate_backend` demand. Returns whether its
+    /// target exists.
+    pub async fn signal(&mut self, signal: SignalRequest) -> SqlResult<bool> {
+        let view = self.view();
+        send_signal(&view, signal).await
+    }
+}
+
+async fn send_signal(view: &SessionView<'_>, signal: SignalRequest) -> SqlResult<bool> {
+    // The privilege depends on the role of the target session, so look that up on all nodes.
+    if !view.snapshot().is_superuser() {
+        let sessions = view.gateway.client().gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+        let targets: Vec<_> = sessions.filter(|session| session.pid == signal.pid).collect();
+        if targets.is_empty() {
+            return Ok(false);
+        }
+        for target in &targets {
+            identity::check_signal_privilege(&view.snapshot(), target, signal.terminate)?;
+        }
+    }
+    view.gateway.signal(signal).await
+}
+
 /// Implements `pg_cancel_backend` and `pg_terminate_backend` for a session on any node. Returns whether the session
 /// exists. With a timeout in milliseconds as the second argument, waits and returns whether the session has ended.
 async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
@@ -211,20 +236,7 @@ async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: 
     let Some(pid) = pid else { return Ok(Datum::Bool(false)) };
 
     let client = view.gateway.client().clone();
-    // The privilege depends on the role of the target session, so look that up on all nodes.
-    if !view.snapshot().is_superuser() {
-        let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
-        let targets: Vec<_> = sessions.filter(|session| session.pid == pid).collect();
-        if targets.is_empty() {
-            return Ok(Datum::Bool(false));
-        }
-        for target in &targets {
-            identity::check_signal_privilege(&view.snapshot(), target, terminate)?;
-        }
-    }
-
-    let signal = SignalRequest { pid, terminate, ..Default::default() };
-    let exists = view.gateway.signal(signal).await?;
+    let exists = send_signal(view, SignalRequest { pid, terminate, ..Default::default() }).await?;
 
     let clock = Arc::clone(&view.gateway.config().clock);
     let deadline = clock.now() + Duration::from_millis(timeout_ms).min(MAX_SLEEP_DURATION);
@@ -340,7 +352,7 @@ fn setting_flags(settings: &Settings, name: &str) -> SqlResult<Datum> {
 
 /// `pg_blocking_pids`: the sessions of all nodes that keep the session `pid` from getting a lock.
 async fn blocking_pids(gateway: &Gateway, format: &FormatSettings, pid: &Datum) -> SqlResult<Datum> {
-    let mut waits = system::cluster::lock_waits::fetch(gateway.client()).await?;
+    let mut waits = diagnosis::lock_waits::fetch(gateway.client()).await?.by_pid;
     let wait = pid.as_i64().and_then(|pid| waits.remove(&u32::try_from(pid).ok()?)).unwrap_or_default();
     let list = format!("{{{}}}", Vec::from_iter(wait.blockers.iter().map(u32::to_string)).join(","));
     let array = PgType::Int4.array().ok_or_else(|| SqlError::internal("integer has no array type"))?;

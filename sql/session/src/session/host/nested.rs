@@ -40,7 +40,7 @@ struct NestedStatementPlans {
     /// The plan of the portal that was last opened for the statement.
     portal_plan: Cell<Option<Arc<StatementPlan>>>,
     /// The statement's query id, once somebody has needed it.
-    query_id: OnceCell<i64>,
+    query_ids: OnceCell<normalise::QueryIds>,
 }
 
 /// The values of a set-returning function, and the position of the next one to read.
@@ -83,7 +83,7 @@ impl SessionHost<'_> {
                 &self.catalog_seen_by_functions(),
             )
             .map_err(outside)?;
-            let plans = NestedStatementPlans { query, portal_plan: Cell::default(), query_id: OnceCell::new() };
+            let plans = NestedStatementPlans { query, portal_plan: Cell::default(), query_ids: OnceCell::new() };
             nested.plans.get_or_init(|| Box::new(plans));
         }
 
@@ -103,15 +103,15 @@ impl SessionHost<'_> {
         scope: &CallScope,
     ) -> SqlResult<QueryOptions> {
         let plans = self.get_or_create_nested_plans(statement)?;
-        let query_id = || *plans.query_id.get_or_init(|| normalise::query_id(&statement.text));
+        let query_ids = || *plans.query_ids.get_or_init(|| normalise::query_ids(&statement.text));
         if session.state.settings.reports_nested_query_ids() {
             let text = normalise::with_parameters(&statement.text);
-            let message = format!("query id {}: {text}", query_id());
+            let message = format!("query id {}: {text}", query_ids().current);
             session.backend.notice(SqlError::notice(Severity::Debug, SqlState::SUCCESS, message));
         }
 
         // A change of a stash invalidates the query, so its own catalog has the current advice.
-        let steering = Some(session.state.settings.steering_for(plans.query.catalog().configuration(), query_id)?);
+        let steering = Some(session.state.settings.steering_for(plans.query.catalog().configuration(), query_ids)?);
         let reader = self.reader_for_nested_query(session, &plans.query, scope)?;
         let plan_cache_mode = statement.is_dynamic.then_some(PlanCacheMode::GenericByKeys);
         let audit_as = if session.is_audited() { AuditAs::Nested(statement.text.clone()) } else { AuditAs::Query };

@@ -80,7 +80,10 @@ impl SqlNode {
     pub fn connect(self: &Arc<Self>, startup: Startup) -> SqlResult<Session> {
         let catalog = self.gateway.leased_catalog()?;
         let current = catalog.current();
-        let role = login::admit(current.roles(), &startup.user)?;
+        let role = match current.roles().named(&startup.user) {
+            Some(role) if startup.admits_any_role => role,
+            _ => login::admit(current.roles(), &startup.user)?,
+        };
         if startup.is_replication && !role.superuser && !role.replication {
             return Err(denied("must be superuser or replication role to start walsender".to_owned()).fatal());
         }

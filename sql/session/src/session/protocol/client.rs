@@ -84,6 +84,7 @@ impl Session {
         gateway::running::end();
         self.state.audit.rest();
         self.settle_memory();
+        self.report_wasteful_scans();
         self.backend.rests(state, self.gateway.now_us());
         status
     }

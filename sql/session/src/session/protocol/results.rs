@@ -169,8 +169,8 @@ impl Session {
             self.commit().await?;
         }
 
-        if let (Some(run), Some(tag)) = (&portal.counted_run, &tag) {
-            run.record_statistics(&self.view(), tag);
+        if let (Some(run), Some(tag)) = (portal.counted_run.take(), &tag) {
+            run.record_statistics(self, tag);
         }
         Ok(tag.map_or(Step::Empty, Step::Done))
     }

@@ -127,7 +127,7 @@ impl StatementPreparer<'_> {
             return self.replan_for_executor(portal, catalog);
         }
 
-        let steering = self.access.settings.steering_for(catalog.configuration(), || portal.prepared.query_id())?;
+        let steering = self.access.settings.steering_for(catalog.configuration(), || portal.prepared.query_ids())?;
         if steering.is_active() && plan.is_ruled_out_by(&steering) {
             return self.replan_for_executor(portal, catalog);
         }

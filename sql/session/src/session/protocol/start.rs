@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use catalog::error::SqlResult;
+use kv::waits::{self, WaitEvent};
 
 use crate::{
     plan::PlanKind,
@@ -36,9 +37,11 @@ impl Session {
         self.settings_editor().reload_system_settings();
 
         // Show the statement in `pg_stat_activity`.
+        self.report_wasteful_scans();
         self.backend.runs(sql, self.gateway.now_us(), self.state.settings.parsed.log.lock_waits_after);
 
         self.backend.resources.charge_task();
+        waits::enter(&self.backend.timeline);
         self.state.audit.begin_message();
         self.backend.sequences.forget_ahead();
         self.statement.has_lasting_effect = false;
@@ -79,6 +82,7 @@ impl Session {
             catalog.held().await
         };
         // A lease that was in doubt at the statement's start may have turned out to be over.
+        let _wait = waits::begin(WaitEvent::Lease);
         let outcome = self.guard().run(current).await.and_then(|()| self.backend.advisory.check());
         if outcome.is_err() {
             self.abort_after_error(false);
@@ -109,16 +113,15 @@ impl Session {
             self.state.transaction.check_not_failed()?;
         }
 
+        let is_counted = !self.backend.is_internal() && self.catalog.current().counts_statements();
+        portal.counted_run = is_counted.then(|| StatementStatsRecorder::start(Arc::clone(&portal.prepared), self));
+
         if self.statement.has_outdated_settings && needs_catalog_lease(portal) {
             Box::pin(self.await_current_settings()).await?;
         }
         if let Some(wait) = self.admit_statement(portal) {
             wait.await?;
         }
-
-        let is_counted = !self.backend.is_internal() && self.catalog.current().counts_statements();
-        portal.counted_run = is_counted
-            .then(|| StatementStatsRecorder::new(Arc::clone(&portal.prepared), self.gateway.config().clock.now()));
 
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return self.run_query_or_dml(portal, last, view).await;

@@ -1,4 +1,5 @@
-//! Counts a client's statement for `pg_stat_statements`, and its plan for `flaredb.statement_plans`.
+//! Counts a client's statement for `pg_stat_statements`, its plan for `flaredb.statement_plans`, and its wasteful scans
+//! for `flaredb.findings`.
 
 use std::sync::Arc;
 
@@ -7,20 +8,34 @@ use gateway::statement_statistics::{Run, StatementKey};
 use kv::critical_path::PathMark;
 
 use crate::{
-    keyplan,
+    keyplan::{self, KeyPlan},
     plan::{PlanKind, StatementPlan},
     session::{
-        SessionView,
+        Session,
         settings::definitions::SEARCH_PATH_SETTING,
         state::{ExecutedPlan, PreparedStatement, StatementStatsRecorder},
     },
 };
 
+impl Session {
+    /// Hands the wasteful scans of the last statement to the gateway.
+    pub(crate) fn report_wasteful_scans(&self) {
+        if let Some(scans) = self.state.transaction.cumulative.counters.take_wasteful_scans()
+            && !self.backend.is_internal()
+        {
+            self.gateway.observations().record_scans(&self.backend.running_statement(), scans);
+        }
+    }
+}
+
 impl StatementStatsRecorder {
-    pub(crate) fn new(statement: Arc<PreparedStatement>, start_time: kv::Instant) -> Self {
+    pub(crate) fn start(statement: Arc<PreparedStatement>, session: &Session) -> Self {
+        let now = session.gateway.config().clock.now();
         StatementStatsRecorder {
             measured_statement: statement,
-            statement_start_time: start_time,
+            statement_start_time: now,
+            measurement: session.backend.timeline.measure(now),
+            rows_read_before: session.state.transaction.cumulative.counters.rows_read(),
             round_trip_baseline: PathMark::now(),
             executed_plan: None,
         }
@@ -35,15 +50,24 @@ impl StatementStatsRecorder {
     }
 
     /// Records the run, which has completed with this command tag.
-    pub(crate) fn record_statistics(&self, view: &SessionView<'_>, tag: &str) {
+    pub(crate) fn record_statistics(&self, session: &Session, tag: &str) {
+        let view = session.view();
         let key = StatementKey {
             role_oid: view.snapshot().user(),
             database_oid: view.backend.database.id,
-            query_id: self.measured_statement.query_id(),
+            query_id: self.measured_statement.query_ids().current,
         };
+        let now = view.gateway.config().clock.now();
+        let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
+        let scanned_rows = session.state.transaction.cumulative.counters.rows_read() - self.rows_read_before;
+        // A key plan counts only the rows of its ranges. Those that it finds by their keys are those of its result.
+        let finds_by_key =
+            matches!(&self.executed_plan, Some(ExecutedPlan::Key(plan)) if !matches!(**plan, KeyPlan::Insert(_)));
         let run = Run {
-            rows: tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0),
-            time: view.gateway.config().clock.now().since(self.statement_start_time),
+            rows,
+            rows_read: if finds_by_key { scanned_rows.max(rows) } else { scanned_rows },
+            time: now.since(self.statement_start_time),
+            times: self.measurement.times(now),
             sequential_round_trips: self.round_trip_baseline.round_trips(),
             end_us: view.gateway.now_us(),
         };

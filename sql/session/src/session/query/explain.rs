@@ -230,7 +230,7 @@ impl Session {
         let plan = Arc::clone(&portal.plan);
         let planning_time = time_since(&self.gateway, start_time);
         plan.check_privileges()?;
-        let query_id = (options.verbose && self.shows_query_id()).then(|| portal.prepared.query_id());
+        let query_id = (options.verbose && self.shows_query_id()).then(|| portal.prepared.query_ids().current);
 
         let reports = match &plan.kind {
             PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
@@ -424,7 +424,7 @@ fn add_columnar_round_trips(total: &RoundTrips, operator: &ColumnarOperator) {
     if let Some(trips) = &operator.trips {
         total.include(trips);
     }
-    for input in &operator.inputs {
+    for input in operator.inputs.iter().chain(&operator.init_plans) {
         add_columnar_round_trips(total, input);
     }
 }

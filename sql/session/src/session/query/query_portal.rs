@@ -306,7 +306,7 @@ impl Session {
         let demand = portal.expected_row_demand();
         let takes_batches = portal.accepts_columnar_batches(statement);
         let steering =
-            Some(self.state.settings.steering_for(self.snapshot().configuration(), || portal.prepared.query_id())?);
+            Some(self.state.settings.steering_for(self.snapshot().configuration(), || portal.prepared.query_ids())?);
         let options = QueryOptions { demand, takes_batches, steering, ..QueryOptions::default() };
         let plan = self.choose_plan(portal.query_to_run(query), &parameters, &options)?;
         Ok(BoundPlan { plan: Some(plan), parameters, view: None })

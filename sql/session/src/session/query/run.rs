@@ -70,6 +70,7 @@ impl Session {
             }
 
             self.gateway.count_retry();
+            let _wait = kv::waits::begin(kv::waits::WaitEvent::Retry);
             self.guard().sleep(backoff.next_pause()).await?;
         }
     }
@@ -89,6 +90,7 @@ impl Session {
         // the statement's start and after its reads.
         if self.catalog.has_expired() {
             let lease = self.catalog.held();
+            let _wait = kv::waits::begin(kv::waits::WaitEvent::Lease);
             self.guard().run(lease).await?;
         }
 

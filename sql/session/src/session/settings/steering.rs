@@ -6,6 +6,7 @@ use catalog::{
     error::{Severity, SqlResult},
 };
 use planner::advice::{Advice, Steering};
+use syntax::normalise::QueryIds;
 
 use super::{
     definitions::{ADVICE_STASH_NAME_SETTING, COMPUTE_QUERY_ID_SETTING},
@@ -25,11 +26,11 @@ impl Settings {
     }
 
     /// Returns the settings and the advice for one statement. The session's own advice hides that of its stash,
-    /// so that an operator can try another plan. `query_id` is called only if the stash has entries.
+    /// so that an operator can try another plan. `query_ids` is called only if the stash has entries.
     pub(crate) fn steering_for(
         &self,
         configuration: &Configuration,
-        query_id: impl FnOnce() -> i64,
+        query_ids: impl FnOnce() -> QueryIds,
     ) -> SqlResult<Steering> {
         let mut steering = self.steering.clone();
         if configuration.advice_stashes().is_empty() || steering.has_advice() {
@@ -38,7 +39,10 @@ impl Settings {
 
         let name = self.show(ADVICE_STASH_NAME_SETTING)?;
         let stash = configuration.advice_stashes().iter().find(|stash| stash.name == name && !stash.advice.is_empty());
-        if let Some(advice) = stash.and_then(|stash| stash.advice.get(&query_id())) {
+        if let Some(stash) = stash
+            && let ids = query_ids()
+            && let Some(advice) = stash.advice.get(&ids.current).or_else(|| stash.advice.get(&ids.without_positions))
+        {
             steering.set_advice(Advice::parse(advice)?);
         }
         Ok(steering)

@@ -330,6 +330,8 @@ pub(crate) struct StatementStatsRecorder {
     pub statement_start_time: kv::Instant,
     /// The mark from which the run's round trips are counted.
     pub round_trip_baseline: PathMark,
+    pub measurement: kv::waits::Measurement,
+    pub rows_read_before: u64,
     pub executed_plan: Option<ExecutedPlan>,
 }
 

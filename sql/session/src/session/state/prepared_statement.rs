@@ -17,6 +17,7 @@ use crate::{
     plan::{Analysis, PlanKind, StatementPlan},
     session::{settings::log_settings::LogClass, utility::UtilityStatement},
 };
+use syntax::normalise::QueryIds;
 
 #[derive(Clone, Debug)]
 pub(crate) struct PreparedStatement {
@@ -42,8 +43,8 @@ pub(crate) struct PreparedStatement {
     pub message_offset: u32,
     /// The statement to run for [`crate::plan::PlanKind::Utility`].
     pub utility: Option<Arc<UtilityStatement>>,
-    /// The result of [`PreparedStatement::query_id`], once somebody has needed it.
-    pub query_id: OnceLock<i64>,
+    /// The result of [`PreparedStatement::query_ids`], once somebody has needed it.
+    pub query_ids: OnceLock<QueryIds>,
     pub memory: StatementMemory,
 }
 
@@ -63,13 +64,13 @@ impl PreparedStatement {
             sql_offset: 0,
             message_offset: 0,
             utility: None,
-            query_id: OnceLock::new(),
+            query_ids: OnceLock::new(),
         }
     }
 
     /// Returns the id under which the statement is counted, and under which its advice is stashed.
-    pub(crate) fn query_id(&self) -> i64 {
-        *self.query_id.get_or_init(|| syntax::normalise::query_id(&self.sql))
+    pub(crate) fn query_ids(&self) -> QueryIds {
+        *self.query_ids.get_or_init(|| syntax::normalise::query_ids(&self.sql))
     }
 }
 

@@ -43,7 +43,7 @@ impl Session {
         let size_wait = size_wait.filter(|_| is_idle && !is_read);
 
         let may_hold_locks = || !is_idle || self.backend.advisory.holds_any();
-        let cpu_wait = resources.cpu_wait(self.gateway.config(), &self.backend.cancel, may_hold_locks);
+        let cpu_wait = resources.cpu_wait(self.gateway.config(), may_hold_locks);
         if size_wait.is_none() && cpu_wait.is_none() && !account.is_due(0) {
             return None;
         }

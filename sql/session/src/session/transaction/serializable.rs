@@ -116,6 +116,6 @@ async fn wait_for_serializable_writers(gateway: &Gateway, backend: &Backend, txn
         }
 
         backend.set_safe_snapshot_blockers(blockers);
-        gateway.config().clock.sleep(backoff.next_pause()).await;
+        kv::waits::during(kv::waits::WaitEvent::SafeSnapshot, gateway.config().clock.sleep(backoff.next_pause())).await;
     }
 }

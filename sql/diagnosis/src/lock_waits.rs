@@ -1,43 +1,79 @@
-//! Finds the sessions that wait for a lock and those that block them, for `pg_blocking_pids` and `log_lock_waits`.
+//! Finds the sessions that wait for a lock and those that block them, for `pg_blocking_pids`, `log_lock_waits` and the
+//! history of waits.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
+use bytes::Bytes;
 use catalog::{
     error::SqlResult,
-    store::prepared::PREPARED_PID,
-    table_locks::{Modes, record::table_of_queue},
+    store::prepared::{self, PREPARED_PID},
+    table_locks::{Modes, record::queue_key},
 };
-use gateway::{Gateway, advisory::Name, backend::SQL_LOG};
+use gateway::{Gateway, backend::SQL_LOG};
+use kv::waits::WaitEvent;
 use proto::wire::{RowLockStatus, SessionStatus, TableUse};
+
+use crate::events;
 
 /// A session's wait for a lock: the kind of lock, and the sessions that block it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockWait {
-    /// The kind of lock, as in `pg_locks.locktype`: `tuple`, `advisory` or `relation`.
-    pub lock_type: &'static str,
+    /// The kind of lock: of a row, of a table, or an advisory one.
+    pub event: WaitEvent,
+    /// The key of the lock's queue.
+    pub key: Bytes,
     /// The process ids of the sessions that hold a conflicting lock, or wait for one further ahead in the queue.
     pub blockers: BTreeSet<u32>,
 }
 
-/// Asks all nodes for their sessions and locks. Returns the waits by process id.
-pub async fn fetch(client: &kv::Client) -> SqlResult<BTreeMap<u32, LockWait>> {
+/// The lock waits of the cluster at one moment.
+#[derive(Debug, Default)]
+pub struct LockWaits {
+    /// The waits by process id.
+    pub by_pid: BTreeMap<u32, LockWait>,
+    sessions: Vec<SessionStatus>,
+}
+
+impl LockWaits {
+    /// Returns a session that blocks the session `pid`, directly or through others, and does not wait itself.
+    pub fn head_of_chain(&self, pid: u32) -> Option<&SessionStatus> {
+        let mut seen = BTreeSet::from([pid]);
+        let mut unvisited = vec![pid];
+        while let Some(waiter) = unvisited.pop() {
+            for blocker in self.by_pid.get(&waiter).into_iter().flat_map(|wait| &wait.blockers) {
+                if !self.by_pid.contains_key(blocker) {
+                    return self.sessions.iter().find(|session| session.pid == *blocker);
+                }
+                unvisited.extend(seen.insert(*blocker).then_some(*blocker));
+            }
+        }
+        None
+    }
+}
+
+/// Asks all nodes for their sessions and locks.
+pub async fn fetch(client: &kv::Client) -> SqlResult<LockWaits> {
     let gateways = client.gateways().await?;
     let locks = client.row_locks().await?;
-    let prepared = super::prepared::table_locks(client).await?;
-    let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
-    let uses = Vec::from_iter(gateways.iter().flat_map(|(_, gateway)| &gateway.uses).chain(&prepared));
-    Ok(waits(sessions, locks.iter().map(|(_, lock)| lock), &uses))
+    let mut uses = Vec::from_iter(prepared::read_all(client).await?.into_iter().flat_map(|record| record.table_locks));
+    let mut sessions = Vec::new();
+    for (_, gateway) in gateways {
+        uses.extend(gateway.uses);
+        sessions.extend(gateway.sessions);
+    }
+    Ok(LockWaits { by_pid: waits(&sessions, locks.iter().map(|(_, lock)| lock), &uses), sessions })
 }
 
 fn waits<'a>(
-    sessions: impl Iterator<Item = &'a SessionStatus>,
+    sessions: &[SessionStatus],
     locks: impl Iterator<Item = &'a RowLockStatus>,
-    uses: &[&TableUse],
+    uses: &[TableUse],
 ) -> BTreeMap<u32, LockWait> {
-    let owners = sessions.flat_map(|session| [session.transaction, session.advisory_owner].map(|ts| (ts, session.pid)));
+    let owners =
+        sessions.iter().flat_map(|session| [session.transaction, session.advisory_owner].map(|ts| (ts, session.pid)));
     let prepared = uses
         .iter()
         .filter(|table_use| table_use.pid == PREPARED_PID)
@@ -48,11 +84,8 @@ fn waits<'a>(
     for lock in locks.filter(|lock| !lock.granted) {
         let Some(pid) = pids.get(&lock.owner) else { continue };
         let wait = waits.entry(*pid).or_default();
-        wait.lock_type = match (Name::of_queue(&lock.key), table_of_queue(&lock.key)) {
-            (Some(_), _) => "advisory",
-            (None, Some(_)) => "relation",
-            (None, None) => "tuple",
-        };
+        wait.event = events::of_lock_queue(&lock.key);
+        wait.key = lock.key.clone();
         wait.blockers.extend(lock.waits_for.iter().filter_map(|ts| pids.get(ts)).filter(|other| *other != pid));
     }
 
@@ -62,7 +95,8 @@ fn waits<'a>(
             !table_use.waits && table_use.table == waiting_use.table && table_use.pid != waiting_use.pid
         });
         let wait = waits.entry(waiting_use.pid).or_default();
-        wait.lock_type = "relation";
+        wait.event = WaitEvent::Relation;
+        wait.key = queue_key(waiting_use.table.into());
         wait.blockers
             .extend(holders.filter(|holder| modes(holder).exclude_any(modes(waiting_use))).map(|holder| holder.pid));
     }
@@ -88,12 +122,12 @@ impl LockWaitLog {
     pub async fn poll(&mut self, gateway: &Gateway) {
         let now_us = gateway.now_us();
         let sessions = gateway.backends().logging_lock_waits(now_us.saturating_sub(Self::INTERVAL.as_micros() as u64));
-        let current = if sessions.is_empty() { Ok(BTreeMap::new()) } else { fetch(gateway.client()).await };
+        let current = if sessions.is_empty() { Ok(LockWaits::default()) } else { fetch(gateway.client()).await };
         let Ok(current) = current else { return };
 
         let mut ended = std::mem::take(&mut self.waits);
         for (session, timeout) in &sessions {
-            let Some(wait) = current.get(&session.pid) else { continue };
+            let Some(wait) = current.by_pid.get(&session.pid) else { continue };
             let key = (session.pid, session.query_started_us);
             let (since_us, was_logged) = ended.remove(&key).unwrap_or((now_us, false));
             let waited = Duration::from_micros(now_us.saturating_sub(since_us));
@@ -104,7 +138,7 @@ impl LockWaitLog {
                     pid = session.pid,
                     user = session.user,
                     database = session.database,
-                    lock_type = wait.lock_type,
+                    lock_type = events::names(wait.event).map(|(_, name)| name),
                     waited_ms = waited.as_millis() as u64,
                     blocking_pids = ?wait.blockers,
                     statement = &*String::from_utf8_lossy(&session.query),
