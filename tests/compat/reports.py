@@ -136,7 +136,7 @@ class Mode:
         plan = "\n".join(line.decode() for (line,) in explanation.rows)
         # A columnar node shows its row plan if the engine has not run, or has given up.
         blocks, row_plans = (
-            len(re.findall(rf"^[ >-]*{title}\b", plan, re.MULTILINE)) for title in ("Columnar", "Row Plan")
+            len(re.findall(rf"^[ >-]*{title}\b", plan, re.MULTILINE)) for title in ("Custom Scan", "Row Plan")
         )
         # A reason ends with the names of the block's tables, in parentheses.
         reasons = {

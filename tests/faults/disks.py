@@ -78,7 +78,8 @@ class WriteProbe:
     `longest` is then the longest gap between writes, in seconds.
     """
 
-    def __init__(self, cluster, node):
+    def __init__(self, cluster, node, pause=0):
+        self.pause = pause
         self.at = {
             "host": "127.0.0.1",
             "port": cluster.sql[node],
@@ -115,5 +116,6 @@ class WriteProbe:
                     while not self.ends:
                         session.execute("UPDATE pulse SET n = n + 1 WHERE id = 1")
                         self.note()
+                        time.sleep(self.pause)
             except psycopg.Error:
-                time.sleep(AGAIN_SECONDS)
+                time.sleep(max(self.pause, AGAIN_SECONDS))

@@ -72,14 +72,14 @@ def gateway_ports(system: System, count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def busy_loops(count: int) -> Iterator[None]:
-    """Processes that only use CPU. Each ends by itself when this program is gone."""
+def busy_loops(count: int) -> Iterator[list[int]]:
+    """Processes that only use CPU, by their ids. Each ends by itself when this program is gone."""
     command = ["sh", "-c", "while kill -0 $PPID 2>/dev/null; do :; done"]
     loops = []
     try:
         for _ in range(count):
             loops.append(subprocess.Popen(command, start_new_session=True))
-        yield
+        yield [loop.pid for loop in loops]
     finally:
         for loop in loops:
             loop.kill()

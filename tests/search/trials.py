@@ -43,6 +43,7 @@ LEFT_OUT = {
         *("clocks", "crash", "cut-off", "encryption", "failed-sync", "greedy", "keepalive", "large-values"),
         *("links", "memory", "repair", "runbook", "session-burst", "slow-flush", "upgrade"),
     ),
+    "its findings need minutes of evidence on a quiet machine": ("console",),
     "it judges the growth of memory over an hour": ("soak",),
     "it needs the programs of Kubernetes, and its steps take minutes": ("kubernetes",),
 }

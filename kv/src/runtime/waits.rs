@@ -14,7 +14,7 @@
 //! that part to its true cause.
 //!
 //! The timeline lies in a thread-local variable while its task is polled. Spawned tasks have none: whoever awaits one
-//! names that wait. No time is measured without [`super::resource_group::measure_with`].
+//! names that wait, or takes over the waits of a task of [`read_ahead`]. No time is measured without [`super::resource_group::measure_with`].
 
 use std::{
     cell::{Cell, RefCell},
@@ -28,7 +28,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, channel::oneshot, future::BoxFuture};
 use parking_lot::Mutex;
 pub use proto::wire::WaitEvent;
 use proto::{
@@ -172,10 +172,14 @@ struct State {
     /// While times are measured: up to when they are in `times`.
     counted_until: Option<Instant>,
     times: Times,
-    /// When a sample has met a request to another node that has not been answered since.
+    /// When a sample has met requests to other nodes, none of which has told of a wait since.
     unresolved_sample: Option<Instant>,
     /// What the store of that request was waiting for.
     resolved_sample: Option<Wait>,
+    /// The task of [`read_ahead`] that is awaited.
+    awaited_task: Option<Arc<Timeline>>,
+    /// Whether only waits are of interest, so that the kernel is never asked.
+    ignores_runs: bool,
 }
 
 impl State {
@@ -188,7 +192,7 @@ impl State {
         let Some(since) = self.counted_until.replace(now) else { return };
         let time = now.since(since);
         let mut nanos = time.as_nanos() as u64;
-        if event == WaitEvent::None && time >= LONG_RUN {
+        if event == WaitEvent::None && time >= LONG_RUN && !self.ignores_runs {
             let waited = (nanos as f64 * core_wait_share()) as u64;
             self.times[Cause::CpuWait] += waited;
             nanos -= waited.min(nanos);
@@ -208,14 +212,26 @@ impl State {
         }
     }
 
+    /// Divides the time for a task of [`read_ahead`], which has counted as CPU since `before`, as that task has spent its own.
+    fn take_over_waits(&mut self, before: &Times, task: &Times) {
+        let waited = self.times[Cause::Cpu].saturating_sub(before[Cause::Cpu]);
+        let share = (waited as f64 / task.0.iter().sum::<u64>().max(1) as f64).min(1.0);
+        for cause in Cause::ALL {
+            let moved = ((task[cause] as f64 * share) as u64).min(self.times[Cause::Cpu]);
+            self.times[Cause::Cpu] -= moved;
+            self.times[cause] += moved;
+        }
+    }
+
     /// Decides what a sample has met that was taken during a request that was sent at `sent_at`. The order of the
     /// store's waits is unknown. Any fixed one gives each of them its share of many samples.
     fn resolve_sample(&mut self, sent_at: Instant, waits: &StoreWaits) {
-        let Some(sampled_at) = self.unresolved_sample.take_if(|sampled_at| *sampled_at >= sent_at) else { return };
+        let Some(sampled_at) = self.unresolved_sample.filter(|sampled_at| *sampled_at >= sent_at) else { return };
         let mut offset = sampled_at.since(sent_at).as_nanos() as u64;
         for (event, nanos) in store_waits(waits) {
             if offset < nanos {
                 self.resolved_sample = Some(wait_of(event, &waits.lock_key, Timestamp(waits.lock_holder)));
+                self.unresolved_sample = None;
                 return;
             }
             offset -= nanos;
@@ -251,7 +267,14 @@ impl Timeline {
         let event = self.event();
         state.unresolved_sample = now().filter(|_| event == WaitEvent::Store);
         state.resolved_sample = None;
-        wait_of(event, &state.lock.0, state.lock.1)
+        let task = state.awaited_task.as_ref().filter(|_| event == WaitEvent::ReadAhead);
+        let of_task = task.map(|task| task.sample()).filter(|wait| !matches!(wait.event, WaitEvent::None | WaitEvent::Other));
+        of_task.unwrap_or_else(|| wait_of(event, &state.lock.0, state.lock.1))
+    }
+
+    /// Creates the timeline of a task that works for another, which will ask only for its waits.
+    fn of_helper() -> Arc<Self> {
+        Arc::new(Timeline { state: Mutex::new(State { ignores_runs: true, ..State::default() }), ..Timeline::default() })
     }
 
     /// Returns what another node was waiting for at the last sample, if it has answered and was waiting.
@@ -483,9 +506,48 @@ impl RemoteCall {
     }
 }
 
+/// The reader's end of a task that reads ahead.
+pub struct ReadAhead<T> {
+    task: Arc<Timeline>,
+    output: oneshot::Receiver<T>,
+}
+
+/// Splits `future` into a task to spawn, and its reader's end.
+pub fn read_ahead<T: Send + 'static>(future: BoxFuture<'static, T>) -> (BoxFuture<'static, ()>, ReadAhead<T>) {
+    let (send, output) = oneshot::channel();
+    let timeline = Timeline::of_helper();
+    let reader = ReadAhead { task: Arc::clone(&timeline), output };
+    let task = async move {
+        let _measurement = now().map(|now| timeline.measure(now));
+        // The send fails if the reader was dropped.
+        let _ = send.send(scope(Some(timeline), future).await.0);
+    };
+    (task.boxed(), reader)
+}
+
+impl<T> ReadAhead<T> {
+    /// Waits for the task's output; `None` if it was dropped. That time counts for what the task has waited for.
+    pub async fn output(self) -> Option<T> {
+        let wait = begin(WaitEvent::ReadAhead);
+        let Some(timeline) = &wait.0 else { return self.output.await.ok() };
+        let before = {
+            let mut state = timeline.state.lock();
+            state.awaited_task = Some(Arc::clone(&self.task));
+            state.times
+        };
+
+        let output = self.output.await.ok();
+        let of_task = self.task.state.lock().times;
+        let mut state = timeline.state.lock();
+        state.awaited_task = None;
+        state.take_over_waits(&before, &of_task);
+        output
+    }
+}
+
 /// Runs `future`, which serves another node's request. Returns its output, and its waits if it had any.
 pub async fn serve<F: Future + Unpin>(future: F) -> (F::Output, Option<Box<StoreWaits>>) {
-    let timeline = Arc::<Timeline>::default();
+    let timeline = Timeline::of_helper();
     let _measurement = now().map(|now| timeline.measure(now));
     let (output, timeline) = scope(Some(timeline), future).await;
 
@@ -540,6 +602,20 @@ mod tests {
         state.count(WaitEvent::Tuple, at(11), || panic!("nor does a wait"));
         state.count(WaitEvent::None, at(51), || 0.75);
         assert_eq!(milliseconds(&state), [11, 30, 10, 0, 0, 0, 0]);
+    }
+
+    #[test]
+    fn a_reader_takes_over_the_waits_of_the_task_that_reads_ahead() {
+        let timeline = Arc::<Timeline>::default();
+        let (mut task, output) = read_ahead(during(WaitEvent::Store, std::future::pending::<()>()).boxed());
+        let mut reader = scope(Some(Arc::clone(&timeline)), output.output().boxed());
+        assert!((&mut reader).now_or_never().is_none() && (&mut task).now_or_never().is_none());
+        assert_eq!(timeline.sample().event, WaitEvent::Store);
+
+        let mut state = State { counted_until: Some(at(0)), ..State::default() };
+        state.count(WaitEvent::ReadAhead, at(50), || 0.0);
+        state.take_over_waits(&Times::default(), &Times([20 * MS, 0, 0, 80 * MS, 0, 0, 0]));
+        assert_eq!(milliseconds(&state), [10, 0, 0, 40, 0, 0, 0]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ const SUBSCRIPTION_COLUMNS = [
 ];
 
 export function replicationPage(signal) {
-  const [slotList, subscriptionList] = [h("", { id: "slots" }), h("")];
+  const [slotList, subscriptionList] = ["slots", "subscriptions"].map((id) => h("", { id }));
   poll(
     signal,
     () => POLL_MS,

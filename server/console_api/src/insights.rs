@@ -135,8 +135,8 @@ pub(super) async fn get_waits(State(console): State<Arc<Console>>, viewer: Logge
     let length_ms = parameter(&uri, "length_ms").unwrap_or(u64::MAX).clamp(STEP_MS_MIN, RETENTION.as_millis() as u64);
     let step_ms = length_ms.div_ceil(STEPS_MAX * STEP_MS_MIN) * STEP_MS_MIN;
     let steps = length_ms.div_ceil(step_ms);
-    let end_ms =
-        parameter(&uri, "end_ms").unwrap_or(now_ms.next_multiple_of(step_ms)).clamp(steps * step_ms, now_ms + step_ms);
+    let end_ms = parameter(&uri, "end_ms").unwrap_or(now_ms.next_multiple_of(step_ms));
+    let end_ms = end_ms.clamp(steps * step_ms, now_ms + steps * step_ms);
     let start_ms = end_ms - steps * step_ms;
 
     in_time(async {

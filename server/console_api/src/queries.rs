@@ -226,21 +226,26 @@ struct Statement {
     search_path: String,
 }
 
-/// `POST /api/plan`: returns the generic plan of a statement from `flaredb.statements`.
+/// `POST /api/plan`: returns the generic plan of a statement from `flaredb.statements` or the history of waits.
 ///
 /// Planning evaluates immutable functions, which the statement's author may have written. So the plan is made under the
 /// author's role, never under the viewer's. A plan can contain the results of those functions, so only the author's
 /// role and superusers may see it.
 pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
-    let condition = read_statement_condition(&viewer, body).await?;
+    let key = StatementKey::read(&viewer, body).await?;
+    let condition = key.condition();
     let lookup = format!(
         "SELECT json_build_object('role', rolname, 'database', datname, 'query', query, 'search_path', search_path) \
          FROM flaredb.statements JOIN pg_roles r ON r.oid = role_oid JOIN pg_database d ON d.oid = database_oid \
          WHERE {condition}"
     );
     let Statement { role, database, query, search_path } =
-        serde_json::from_str(&query_value(&console, &viewer, lookup).await?)
-            .map_err(|_| ApiError::bad_request("the statement, its role or its database no longer exists"))?;
+        match serde_json::from_str(&query_value(&console, &viewer, lookup).await?) {
+            Ok(counted) => counted,
+            Err(_) => sampled_statement(&viewer, &key)
+                .await?
+                .ok_or_else(|| ApiError::bad_request("the statement, its role or its database no longer exists"))?,
+        };
 
     check_plannable(&query).map_err(ApiError::bad_request)?;
 
@@ -252,9 +257,27 @@ pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewe
     json(&serde_json::json!({ "plan": lines.map_err(|error| ApiError::bad_request(error.message))? }))
 }
 
+/// Looks a statement up in the history of waits, which does not know its search path.
+async fn sampled_statement(viewer: &LoggedInUser, key: &StatementKey) -> Result<Option<Statement>, ApiError> {
+    let gateway = viewer.sql_node.gateway();
+    let wanted = (key.role_oid, key.database_oid, key.query_id.as_str());
+    let found = diagnosis::history::find_statement(gateway.client(), |statement| {
+        (statement.role, statement.database, statement.query_id.to_string().as_str()) == wanted
+    });
+    let cluster = gateway.known_catalog();
+    Ok(found.await?.and_then(|statement| {
+        Some(Statement {
+            role: cluster.roles().by_oid(statement.role)?.name.clone(),
+            database: cluster.database_by_id(statement.database)?.name.clone(),
+            query: statement.text,
+            search_path: "\"$user\", public".to_owned(),
+        })
+    }))
+}
+
 /// `POST /api/recent-plans`: returns the plans by which a statement has run, the latest first.
 pub(super) async fn get_recent_plans(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
-    let condition = read_statement_condition(&viewer, body).await?;
+    let condition = StatementKey::read(&viewer, body).await?.condition();
     let query = format!(
         "SELECT plan, advice, calls, mean_ms, max_ms, extract(epoch FROM now() - last_call) AS idle_seconds \
          FROM flaredb.statement_plans WHERE {condition} ORDER BY last_call DESC"
@@ -262,18 +285,26 @@ pub(super) async fn get_recent_plans(State(console): State<Arc<Console>>, viewer
     query_lists(&console, &viewer, &[("plans", query.as_str())]).await
 }
 
-/// Reads a [`StatementKey`], and returns it as a condition of SQL. Fails unless the viewer may see that statement's plans.
-async fn read_statement_condition(viewer: &LoggedInUser, body: Body) -> Result<String, ApiError> {
-    let StatementKey { role_oid: author, database_oid, query_id } = read_json(body).await?;
-    let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
-    if role_oid(viewer.sql_node.gateway(), &viewer.identity.user) != Some(author) && !viewer.is_admin() {
-        return Err(ApiError::forbidden("only superusers and the statement's own role see its plans"));
+impl StatementKey {
+    /// Reads a key. Fails unless the viewer may see that statement's plans.
+    async fn read(viewer: &LoggedInUser, body: Body) -> Result<Self, ApiError> {
+        let key: StatementKey = read_json(body).await?;
+        let query_id: i64 = key.query_id.parse().map_err(ApiError::bad_request)?;
+        if role_oid(viewer.sql_node.gateway(), &viewer.identity.user) != Some(key.role_oid) && !viewer.is_admin() {
+            return Err(ApiError::forbidden("only superusers and the statement's own role see its plans"));
+        }
+        Ok(StatementKey { query_id: query_id.to_string(), ..key })
     }
-    Ok(format!("role_oid::int8 = {author} AND database_oid::int8 = {database_oid} AND query_id::text = '{query_id}'"))
+
+    /// Returns the key as a condition of SQL.
+    fn condition(&self) -> String {
+        let StatementKey { role_oid, database_oid, query_id } = self;
+        format!("role_oid::int8 = {role_oid} AND database_oid::int8 = {database_oid} AND query_id::text = '{query_id}'")
+    }
 }
 
 fn check_plannable(statement: &str) -> Result<(), &'static str> {
-    if statement.len() >= CUT_TEXT_BYTES {
+    if statement.len() >= CUT_TEXT_BYTES || statement.ends_with('…') {
         return Err("only the beginning of this statement's text was kept");
     }
 

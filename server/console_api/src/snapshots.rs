@@ -104,8 +104,19 @@ async fn fetch_snapshot(console: &Console) -> Result<(Snapshot, Vec<OperatorStat
         }
     }
 
-    let operators =
+    let mut operators =
         with_timeout(pd.operators(OperatorsRequest { id: 0, finished: true, region_id: 0 })).await?.operators;
+    let cluster = gateway.known_catalog();
+    operators.iter_mut().for_each(|operator| name_database(&mut operator.reason, &cluster));
     let tables = console.table_names.get(gateway).await;
     Ok((Snapshot::new(console.now_ms(), &status, regions, &tables), operators))
+}
+
+/// Replaces the oid in a reason of PD, which knows no names, with the name of its database.
+fn name_database(reason: &mut String, cluster: &catalog::CatalogSnapshot) {
+    let Some((before, rest)) = reason.split_once("database ") else { return };
+    let (oid, after) = rest.split_at(rest.find(|next: char| !next.is_ascii_digit()).unwrap_or(rest.len()));
+    if let Some(database) = oid.parse().ok().and_then(|oid| cluster.database_by_id(oid)) {
+        *reason = format!("{before}database {}{after}", database.name);
+    }
 }

@@ -19,7 +19,7 @@ use datafusion::{
         ExecutionPlan, ExecutionPlanProperties, PlanProperties, SpillManager,
         coop::cooperative,
         joins::{HashJoinExec, PartitionMode},
-        metrics::{ExecutionPlanMetricsSet, MetricsSet, SpillMetrics, Time},
+        metrics::{ExecutionPlanMetricsSet, MetricBuilder, MetricsSet, SpillMetrics, Time},
         repartition::BatchPartitioner,
         stream::RecordBatchStreamAdapter,
         streaming::{PartitionStream, StreamingTableExec},
@@ -104,7 +104,9 @@ impl ExecutionPlan for JoinRunner {
                 let join = join.builder().build()?;
                 let metrics = SpillMetrics::new(&self.metrics, partition);
                 let task = Arc::clone(&task);
-                Arc::new(PartitionJoin { join, task, metrics }).run(left.boxed(), right.boxed(), 0)
+                let rows = MetricBuilder::new(&self.metrics).output_rows(partition);
+                let batches = Arc::new(PartitionJoin { join, task, metrics }).run(left.boxed(), right.boxed(), 0);
+                batches.inspect_ok(move |batch| rows.add(batch.num_rows())).boxed()
             }
         };
 

@@ -56,9 +56,10 @@ impl LockWaits {
 
 /// Asks all nodes for their sessions and locks.
 pub async fn fetch(client: &kv::Client) -> SqlResult<LockWaits> {
-    let gateways = client.gateways().await?;
-    let locks = client.row_locks().await?;
-    let mut uses = Vec::from_iter(prepared::read_all(client).await?.into_iter().flat_map(|record| record.table_locks));
+    // Each may wait for a silent node.
+    let (gateways, locks, prepared) = futures::join!(client.gateways(), client.row_locks(), prepared::read_all(client));
+    let (gateways, locks) = (gateways?, locks?);
+    let mut uses = Vec::from_iter(prepared?.into_iter().flat_map(|record| record.table_locks));
     let mut sessions = Vec::new();
     for (_, gateway) in gateways {
         uses.extend(gateway.uses);

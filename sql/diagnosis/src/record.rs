@@ -223,7 +223,9 @@ impl Record {
     /// Returns whether the record says anything that somebody may ask for.
     pub fn is_worth_storing(&self) -> bool {
         let is_idle = self.samples.is_empty() && self.scans.is_empty() && self.writes.is_empty();
-        !is_idle || self.machine.is_starved() || self.machine.is_saturated() || self.machine.has_slow_disk()
+        // The few writes of the records themselves must not keep a cluster with slow disks awake.
+        let has_busy_disk = self.machine.has_slow_disk() && self.machine.log_write_us >= self.machine.period_us / 10;
+        !is_idle || self.machine.is_starved() || self.machine.is_saturated() || has_busy_disk
     }
 
     /// Returns the position of a statement in [`Record::statements`], and adds it if it is new.

@@ -34,6 +34,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LONG_STATEMENT: Duration = Duration::from_secs(1);
 /// How long a sample waits for their answer.
 const BLOCKER_PATIENCE: Duration = Duration::from_millis(1500);
+/// If they know of no lock, waits for other nodes do not count as a reason to ask for this many samples.
+const UNASKED_ROUNDS: usize = 4;
 /// The most tables whose writes a record has.
 const MAX_WRITTEN_TABLES: usize = 32;
 /// The most records that wait to be stored: those of half an hour. The oldest is dropped first.
@@ -70,6 +72,8 @@ struct OpenSample {
 struct Recorder<'a> {
     gateway: &'a Gateway,
     round: usize,
+    /// The round from which a wait for another node is a reason to ask for blockers.
+    asks_from: usize,
     open_samples: Vec<OpenSample>,
     /// The record of this period, with the time of each of its samples.
     record: (Record, Vec<u64>),
@@ -128,6 +132,7 @@ impl<'a> Recorder<'a> {
         Recorder {
             gateway,
             round: 0,
+            asks_from: 0,
             open_samples: Vec::new(),
             record: Default::default(),
             period_start: (gateway.config().clock.now(), reading),
@@ -165,10 +170,13 @@ impl<'a> Recorder<'a> {
             use WaitEvent::*;
             matches!(sample.wait.event, Relation | Advisory | Transaction | Tuple | Store)
         };
-        if long.iter().any(may_be_blocked)
-            && let Some(waits) = self.lock_waits().await
-        {
+        let is_reason = |sample: &OpenSample| sample.wait.event != WaitEvent::Store || self.round >= self.asks_from;
+        if long.iter().any(|sample| may_be_blocked(sample) && is_reason(sample)) {
+            let waits = self.lock_waits().await.unwrap_or_default();
             long.iter_mut().filter(|sample| may_be_blocked(sample)).for_each(|sample| sample.add_blocker(&waits));
+            if !long.iter().any(|sample| waits.by_pid.contains_key(&sample.backend.pid)) {
+                self.asks_from = self.round + UNASKED_ROUNDS;
+            }
         }
         self.open_samples.extend(long);
     }
@@ -323,13 +331,19 @@ async fn store_forever(gateway: &Gateway, mut records: futures::channel::mpsc::R
         if !unstored.is_empty() {
             expiry_us.get_or_insert(gateway.now_us() + wait_history::RETENTION.as_micros() as u64);
         }
-        if let Err(error) = store(gateway, &mut unstored, &mut expiry_us).await {
+        if let Err(error) = store(gateway, &mut unstored).await {
             tracing::debug!(%error, "the history of waits was not written");
+        }
+        if expiry_us.is_some_and(|due_us| due_us <= gateway.now_us()) {
+            match wait_history::delete_expired(gateway.client(), gateway.now_us()).await {
+                Ok(next_us) => expiry_us = next_us,
+                Err(error) => tracing::debug!(%error, "expired records of waits were not deleted"),
+            }
         }
     }
 }
 
-async fn store(gateway: &Gateway, unstored: &mut VecDeque<Record>, expiry_us: &mut Option<u64>) -> SqlResult<()> {
+async fn store(gateway: &Gateway, unstored: &mut VecDeque<Record>) -> SqlResult<()> {
     while !unstored.is_empty() {
         let count = unstored.len().min(RECORDS_PER_COMMIT);
         let txn = gateway.client().begin().await?;
@@ -338,10 +352,6 @@ async fn store(gateway: &Gateway, unstored: &mut VecDeque<Record>, expiry_us: &m
         }
         catalog::store::commit(&txn).await?;
         unstored.drain(..count);
-    }
-
-    if expiry_us.is_some_and(|due_us| due_us <= gateway.now_us()) {
-        *expiry_us = wait_history::delete_expired(gateway.client(), gateway.now_us()).await?;
     }
     Ok(())
 }

@@ -47,12 +47,13 @@ pub struct Executor {
 struct ScanReview {
     plan: Arc<Plan>,
     counters: Arc<SessionCounters>,
-    rows_read_before: u64,
+    unclaimed_before: u64,
 }
 
 impl Drop for ScanReview {
     fn drop(&mut self) {
-        let rows_read = self.counters.rows_read() - self.rows_read_before;
+        let rows_read = self.counters.unclaimed_rows().saturating_sub(self.unclaimed_before);
+        self.counters.claim_rows(rows_read);
         if rows_read >= WastefulScan::MIN_ROWS && !std::thread::panicking() {
             wasteful_scans(&self.plan, rows_read).into_iter().for_each(|scan| self.counters.record_wasteful_scan(scan));
         }
@@ -90,7 +91,7 @@ impl Executor {
         let scan_review = state.reader.session_counters().map(|counters| ScanReview {
             plan: Arc::clone(&plan),
             counters: Arc::clone(counters),
-            rows_read_before: counters.rows_read(),
+            unclaimed_before: counters.unclaimed_rows(),
         });
         let root = OperatorInput::default();
         let source = ActiveEngine::Root;

@@ -120,11 +120,24 @@ pub fn shape(sql: &str) -> Option<Shape> {
 
 /// Returns `sql` with each literal replaced by a new parameter `$n`, as `pg_stat_statements` shows statements.
 pub fn with_parameters(sql: &str) -> String {
+    let (scanned, rest) = split_with_parameters(sql);
+    scanned + rest
+}
+
+/// Like [`with_parameters`], for a text that may have been cut within a literal. It ends before that literal.
+pub fn beginning_with_parameters(sql: &str) -> String {
+    let (scanned, rest) = split_with_parameters(sql);
+    scanned + if rest.is_empty() { "" } else { "…" }
+}
+
+/// Returns the text with parameters up to the first token that cannot be scanned, and the rest as it is.
+fn split_with_parameters(sql: &str) -> (String, &str) {
     let mut scanner = Scanner { bytes: sql.as_bytes(), position: 0 };
     let mut constants = ConstantFinder::default();
     let mut literals = Vec::new();
     let mut number = 0_u64;
-    loop {
+    let end = loop {
+        let start = scanner.position;
         match scanner.next() {
             Some(Some(token)) if constants.classify(&token, sql) == TokenKind::Constant => literals.push(token),
             Some(Some(token)) => {
@@ -133,9 +146,9 @@ pub fn with_parameters(sql: &str) -> String {
                 number = number.max(parameter.unwrap_or(0).into());
             }
             None if scanner.peek(0) == b'?' => scanner.position += 1,
-            _ => break,
+            _ => break sql.floor_char_boundary(start),
         }
-    }
+    };
 
     let mut text = String::with_capacity(sql.len());
     let mut copied = 0;
@@ -143,7 +156,7 @@ pub fn with_parameters(sql: &str) -> String {
         text.extend([&sql[copied..literal.start], "$", &number.to_string()]);
         copied = literal.end;
     }
-    text + &sql[copied..]
+    (text + &sql[copied..end], &sql[end..])
 }
 
 /// Turns each `interval $1` of a result of [`with_parameters`] into `$1::interval`, which can be parsed, and does the same
@@ -559,6 +572,9 @@ mod tests {
         assert_ne!(id("c -2"), id("c 2"));
         assert_ne!(id("-c"), id("c"));
         assert_eq!(with_parameters("SELECT $1, E'secret', 2"), "SELECT $1, $2, $3");
+        for cut in ["'secr", "E'secr", "$x$secr"] {
+            assert_eq!(beginning_with_parameters(&format!("SELECT 1, {cut}")), "SELECT $1, …");
+        }
     }
 
     #[test]

@@ -434,8 +434,8 @@ async fn statistics_skip_blocks_but_not_their_newer_rows() {
         let query = format!("SELECT count(*), sum(id) FROM t WHERE {condition}");
         assert_eq!(rows(&client, &query).await, expected, "{condition}");
         let plan = rows(&client, &format!("EXPLAIN ANALYZE {query}")).await;
-        let scan = plan.lines().find(|line| line.contains("RegionScan")).unwrap_or_default();
-        let read = scan.rsplit_once("rows=").and_then(|(_, rest)| rest.split([' ', ')']).next()?.parse::<u32>().ok());
+        let scan = plan.lines().find(|line| line.contains("Rows Read: ")).unwrap_or_default();
+        let read = scan.rsplit_once(' ').and_then(|(_, count)| count.parse::<u32>().ok());
         assert!(read.is_some_and(|read| read < 20_000), "{plan}");
     }
 

@@ -38,10 +38,10 @@ const QUERIES: [(&str, &str); 29] = [
     ("SELECT kind, percentile_disc(0.5) WITHIN GROUP (ORDER BY id) FROM t GROUP BY 1 ORDER BY 1", "Stage"),
     ("SELECT id, rank() OVER (PARTITION BY word ORDER BY n) FROM t ORDER BY 1 LIMIT 40", "NetworkShuffle"),
     ("SELECT to_char(date_trunc('day', at), 'DD TZ'), count(*) FROM p GROUP BY 1 ORDER BY 1", "Stage"),
-    ("SELECT count(*), sum(b.id) FROM t a JOIN t b ON a.n = b.n", "mode=Partitioned"),
+    ("SELECT count(*), sum(b.id) FROM t a JOIN t b ON a.n = b.n", "Partitioned: true"),
     ("SELECT count(*) FROM p JOIN t ON x = price::float8", "Stage"),
-    ("SELECT t.id, x FROM p JOIN t ON t.n = k WHERE x = 3 AND k < 40 ORDER BY 1", "join filter"),
-    ("SELECT k, count(id) FROM p LEFT JOIN t ON n = k AND ok WHERE k < 30 GROUP BY 1 ORDER BY 1", "join filter"),
+    ("SELECT t.id, x FROM p JOIN t ON t.n = k WHERE x = 3 AND k < 40 ORDER BY 1", "Join Key Filter"),
+    ("SELECT k, count(id) FROM p LEFT JOIN t ON n = k AND ok WHERE k < 30 GROUP BY 1 ORDER BY 1", "Join Key Filter"),
     ("SELECT k FROM p WHERE k NOT IN (SELECT n FROM t WHERE n > 9) ORDER BY 1", "Stage"),
     ("SELECT count(*) FROM t WHERE 3000 NOT IN (SELECT n FROM t)", "Stage"),
     ("SELECT count(*) FROM p WHERE k NOT IN (SELECT n FROM t WHERE id < k / 100)", "Stage"),
@@ -55,7 +55,7 @@ const QUERIES: [(&str, &str); 29] = [
     (
         "WITH s AS (SELECT word, sum(price) AS total FROM t GROUP BY 1) \
          SELECT word FROM s WHERE total = (SELECT max(total) FROM s) ORDER BY 1",
-        "SubplanScan",
+        "Materialize",
     ),
 ];
 
@@ -99,7 +99,7 @@ async fn distributed_plans_give_the_executors_answers() {
         // The row executor would hide a failure to read own writes or single keys.
         for query in [SUM, "SELECT sum(n) FROM t WHERE id IN (1, 9000)"] {
             let plan = rows(gateway, &format!("EXPLAIN ANALYZE {query}")).await;
-            assert!(plan.contains("RegionScan") && !plan.contains("Row Plan"), "{query}\n{plan}");
+            assert!(plan.contains("Rows Read") && !plan.contains("Row Plan"), "{query}\n{plan}");
         }
 
         rows(gateway, "ROLLBACK; SET ROLE reader").await;

@@ -66,6 +66,12 @@ async fn the_tutorial_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_causes_of_slowness_are_queried() {
+    let cluster = Cluster::start_ready(1).await;
+    run_blocks("docs/operate/slow.md", &sql_ports(&cluster));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mistakes_are_undone() {
     let cluster = Cluster::start_ready(1).await;
     let mut ports = sql_ports(&cluster);

@@ -8,6 +8,7 @@ mod cluster;
 mod command_line;
 mod console;
 mod database_copies;
+mod diagnosis;
 mod diff;
 mod distributed;
 mod docs;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{FutureExt, channel::oneshot, future::BoxFuture};
+use futures::{FutureExt, future::BoxFuture};
 use proto::{
     KeyRange, Timestamp,
     wire::{KeyValue, NearestSearch, ScanRequest, ScanResponse, kv_request::Body},
@@ -22,7 +22,7 @@ use crate::{
         write::buffer::BufferLookup,
     },
     error::KeyErrorClass,
-    waits::{self, WaitEvent},
+    waits::{self, ReadAhead},
 };
 
 /// The key range and the options of a scan.
@@ -78,7 +78,7 @@ pub struct Scan {
     nearest_search: Option<Box<NearestSearch>>,
     /// The handle that makes and records the reads, if it speculates.
     speculating_txn: Option<Box<Txn>>,
-    prefetched_page: Option<oneshot::Receiver<Result<FetchedPage, Error>>>,
+    prefetched_page: Option<ReadAhead<Result<FetchedPage, Error>>>,
 }
 
 /// One page of scan results as the store returned it, without the transaction's buffered writes.
@@ -156,10 +156,7 @@ impl Scan {
             }
 
             let fetched = match self.prefetched_page.take() {
-                Some(prefetch) => match waits::during(WaitEvent::ReadAhead, prefetch).await {
-                    Ok(fetched) => fetched?,
-                    Err(oneshot::Canceled) => return Err(Error::Unavailable("this node is stopping".into())),
-                },
+                Some(prefetch) => prefetch.output().await.ok_or_else(|| Error::Unavailable("this node is stopping".into()))??,
                 None => {
                     let Some(rest) = self.remaining_range.take() else { return Ok(None) };
                     let read_ts = self.snapshot.get_or_fetch(&self.client).await?;
@@ -241,13 +238,9 @@ impl Scan {
         let client = self.client.clone();
         let source = self.replica_read_mode;
 
-        let (send, receive) = oneshot::channel();
-        self.prefetched_page = Some(receive);
-        let task = async move {
-            // The send fails if the scan was dropped.
-            let _ = send.send(fetch_page(&client, request, source).await);
-        };
-        self.client.inner.spawner.spawn_bulk(task.boxed());
+        let (task, page) = waits::read_ahead(async move { fetch_page(&client, request, source).await }.boxed());
+        self.prefetched_page = Some(page);
+        self.client.inner.spawner.spawn_bulk(task);
     }
 
     /// Builds a page of results from the store's rows and the transaction's buffered writes in `covered`.

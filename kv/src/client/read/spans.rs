@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::{
     FutureExt,
-    channel::oneshot,
     future::{BoxFuture, try_join_all},
 };
 use proto::{
@@ -29,7 +28,7 @@ use crate::{
     },
     error::KeyErrorClass,
     storage::packed,
-    waits::{self, WaitEvent},
+    waits,
 };
 
 /// Maximum number of spans in one request. Bounds how long a store works for one caller.
@@ -125,16 +124,9 @@ impl Txn {
         options: SpanOptions,
     ) -> BoxFuture<'static, Result<Vec<SpanPage>, Error>> {
         let txn = self.clone();
-        let (send, receive) = oneshot::channel();
-        let task = async move {
-            // The send fails if the scan was dropped.
-            let _ = send.send(txn.scan_spans(&[span], options).await);
-        };
-
-        self.inner.client.inner.spawner.spawn_bulk(task.boxed());
-        waits::during(WaitEvent::ReadAhead, receive)
-            .map(|page| page.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into()))))
-            .boxed()
+        let (task, page) = waits::read_ahead(async move { txn.scan_spans(&[span], options).await }.boxed());
+        self.inner.client.inner.spawner.spawn_bulk(task);
+        page.output().map(|page| page.unwrap_or_else(|| Err(Error::Unavailable("this node is stopping".into())))).boxed()
     }
 
     /// Merges the transaction's buffered writes into a page of rows from a store. In a serializable transaction, also

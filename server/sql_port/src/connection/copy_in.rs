@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::future::BoxFuture;
-use kv::Clock;
+use kv::{
+    Clock,
+    waits::{self, WaitEvent},
+};
 use pgwire::messages::PgWireFrontendMessage;
 use platform::clock::SystemClock;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -65,11 +68,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         self.stream.flush().await?;
         let mut upload = Upload::new();
         loop {
+            let wait = waits::begin(WaitEvent::ClientRead);
             let received = tokio::select! {
                 biased;
                 message = self.next_message() => Ok(message),
                 error = upload.stalled() => Err(error),
             };
+            drop(wait);
             let frame = match received {
                 Ok(Err(MessageError::Wire(WireError::Skipped(message)))) if message.kind == b'd' => {
                     return Ok(self.session.abort_copy(message.into())?);

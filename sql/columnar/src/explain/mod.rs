@@ -9,14 +9,13 @@ mod expression;
 use std::{sync::Arc, time::Duration};
 
 use datafusion::{
-    common::JoinType,
-    physical_expr::PhysicalExpr,
+    common::{JoinType, NullEquality},
     physical_plan::{
         ExecutionPlan,
         aggregates::{AggregateExec, AggregateMode},
         empty::EmptyExec,
         filter::FilterExec,
-        joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec, PartitionMode, SortMergeJoinExec, utils::JoinFilter},
+        joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec, PartitionMode, SortMergeJoinExec, utils::{JoinFilter, JoinOnRef}},
         limit::GlobalLimitExec,
         metrics::MetricsSet,
         projection::ProjectionExec,
@@ -115,6 +114,7 @@ impl Describer {
         for column in node.downcast_ref::<ProjectionExec>().into_iter().flat_map(ProjectionExec::expr) {
             self.writer.define(&column.alias, self.writer.expr(&column.expr));
         }
+        input.rows = input.rows.or(metrics.output_rows());
         input.spilled_bytes += metrics.spilled_bytes().unwrap_or(0);
         input
     }
@@ -184,6 +184,7 @@ impl Describer {
         let joined = scan.shape.predicate.join_filters.iter().map(|(at, _)| column_name(fields[*at].name()));
         let joined = Some(Vec::from_iter(joined)).filter(|columns| !columns.is_empty());
         let rows_read = sum(metrics, ROWS_READ);
+        let rows_before_filter = rows_read.filter(|_| joined.is_none());
         let mut properties = Vec::from_iter(joined.map(|columns| ("Join Key Filter", Property::List(columns))));
         properties.extend(rows_read.map(|rows| ("Rows Read", rows.into())));
 
@@ -194,7 +195,7 @@ impl Describer {
         ColumnarOperator {
             kind: OperatorKind::Scan { table: Arc::clone(&origin.table), alias: origin.alias.clone(), key_conditions },
             filter,
-            rows_before_filter: rows_read,
+            rows_before_filter,
             properties,
             trips: self.has_run.then(|| scan.round_trips.clone()),
             ..ColumnarOperator::default()
@@ -221,37 +222,37 @@ impl Describer {
     }
 
     fn join(&self, node: &Plan) -> Option<ColumnarOperator> {
-        type Keys<'a> = &'a [(Arc<dyn PhysicalExpr>, Arc<dyn PhysicalExpr>)];
-        let join =
-            |method, join_type: JoinType, (label, keys): (&'static str, Keys<'_>), filter: Option<&JoinFilter>| {
-                let keys = keys
-                    .iter()
-                    .map(|(inner, outer)| format!("({} = {})", self.writer.expr(outer), self.writer.expr(inner)));
-                let filter = filter.map(|filter| self.writer.expr(filter.expression()));
-                let properties = vec![
-                    (label, Property::all_of(keys.collect())),
-                    ("Join Filter", Property::all_of(Vec::from_iter(filter))),
-                ];
-                ColumnarOperator {
-                    kind: OperatorKind::Join { method, join_type: swapped(join_type) },
-                    properties,
-                    ..ColumnarOperator::default()
-                }
-            };
+        let join = |method, join_type: JoinType, filter: Option<&JoinFilter>, condition: Option<(&'static str, Property)>| {
+            let filter = filter.map(|filter| self.writer.expr(filter.expression()));
+            let filter = ("Join Filter", Property::all_of(Vec::from_iter(filter)));
+            ColumnarOperator {
+                kind: OperatorKind::Join { method, join_type: swapped(join_type) },
+                properties: condition.into_iter().chain([filter]).collect(),
+                ..ColumnarOperator::default()
+            }
+        };
 
         if let Some(hash) = node.downcast_ref::<HashJoinExec>() {
-            let mut operator = join("Hash Join", *hash.join_type(), ("Hash Cond", hash.on()), hash.filter());
-            let is_partitioned = *hash.partition_mode() == PartitionMode::Partitioned;
-            operator.properties.extend(is_partitioned.then_some(("Partitioned", Property::Bool(true))));
+            let condition = ("Hash Cond", self.equalities(hash.on(), hash.null_equality()));
+            let mut operator = join("Hash Join", *hash.join_type(), hash.filter(), Some(condition));
+            let flags = [("Partitioned", *hash.partition_mode() == PartitionMode::Partitioned), ("Null-Aware", hash.null_aware)];
+            operator.properties.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, Property::Bool(true))));
             return Some(operator);
         }
         if let Some(merge) = node.downcast_ref::<SortMergeJoinExec>() {
-            return Some(join("Merge Join", merge.join_type(), ("Merge Cond", merge.on()), merge.filter().as_ref()));
+            let condition = ("Merge Cond", self.equalities(merge.on(), merge.null_equality()));
+            return Some(join("Merge Join", merge.join_type(), merge.filter().as_ref(), Some(condition)));
         }
         if let Some(nested) = node.downcast_ref::<NestedLoopJoinExec>() {
-            return Some(join("Nested Loop", *nested.join_type(), ("", &[]), nested.filter()));
+            return Some(join("Nested Loop", *nested.join_type(), nested.filter(), None));
         }
-        node.is::<CrossJoinExec>().then(|| join("Nested Loop", JoinType::Inner, ("", &[]), None))
+        node.is::<CrossJoinExec>().then(|| join("Nested Loop", JoinType::Inner, None, None))
+    }
+
+    fn equalities(&self, keys: JoinOnRef<'_>, nulls: NullEquality) -> Property {
+        let equals = if nulls == NullEquality::NullEqualsNull { "IS NOT DISTINCT FROM" } else { "=" };
+        let texts = keys.iter().map(|(inner, outer)| [outer, inner].map(|side| self.writer.expr(side)));
+        Property::all_of(texts.map(|[outer, inner]| format!("({outer} {equals} {inner})")).collect())
     }
 }
 

@@ -75,6 +75,10 @@ fn lacks<'a>(evidence: &'a Evidence, catalog: &'a CatalogSnapshot) -> Vec<Lack<'
 
     // The removal of a parent reads the whole child table, unless an index begins with a column of the foreign key.
     for (parent, writes) in evidence.writes(catalog, WINDOW) {
+        // One statement may have deleted all the rows of a record.
+        if writes.iter().filter(|(_, writes)| writes.deleted > 0).count() < 3 {
+            continue;
+        }
         let runs = Scans { calls: writes.iter().map(|(_, writes)| writes.deleted).sum(), ..Scans::default() };
         for table in parent.family.referrers.iter().filter_map(|oid| catalog.by_id(*oid)) {
             let first_columns =
@@ -144,7 +148,8 @@ fn unused_indexes(
         let rows: u64 = writes.iter().map(|(_, writes)| writes.inserted + writes.updated + writes.deleted).sum();
         let (Some((last, _)), Some((first, _))) = (writes.first(), writes.last()) else { continue };
         let writing = Duration::from_micros(last.end_us - first.end_us) + PERIOD;
-        if rows < MIN_WRITTEN_ROWS || writing < MIN_WATCH {
+        // The index of a partition stands or falls with those of the others.
+        if rows < MIN_WRITTEN_ROWS || writing < MIN_WATCH || table.family.partition.is_some() {
             continue;
         }
 

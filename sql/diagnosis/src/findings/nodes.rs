@@ -17,6 +17,9 @@ const SLOW_PING: Duration = Duration::from_millis(20);
 /// Statements are throttled if this many sessions of a node wait for admission on average.
 const THROTTLED_SESSIONS: f64 = 1.0;
 
+/// The usual number of a region's replicas.
+const REPLICAS: usize = 3;
+
 /// The two last records of a node.
 type Latest<'a> = [&'a Record; 2];
 
@@ -38,12 +41,17 @@ pub(super) fn findings(evidence: &Evidence) -> Vec<Finding> {
         slow_stores.extend(slow_network(evidence, *latest).into_iter().filter(|(store, _)| !is_explained(*store)));
     }
     findings.extend(slow_stores.into_values());
+
+    // Without a spare store, a drain would have nowhere to go.
+    let verb = if evidence.stores.len() > REPLICAS { "drain" } else { "show" };
+    for finding in findings.iter_mut().filter(|finding| finding.remedy.is_empty()) {
+        finding.remedy = format!("flaredb ctl store {verb} {}", finding.store.unwrap_or_default());
+    }
     findings
 }
 
 fn of_store(kind: Kind, store: u64, record: &Record) -> Finding {
-    let remedy = format!("flaredb ctl store drain {store}");
-    Finding { store: Some(store), remedy, ..Finding::new(kind, None, record.end_us) }
+    Finding { store: Some(store), ..Finding::new(kind, None, record.end_us) }
 }
 
 /// Returns the newer record, if the machine of both has `state`.
@@ -76,7 +84,7 @@ fn starved(latest: Latest<'_>) -> Option<Finding> {
         summary: format!("Store {store} is starved of CPU: something else has its cores"),
         evidence,
         advice:
-            "Stop the other programs on its machine, or raise its container's limit. Otherwise move its regions away."
+            "Stop the other programs on its machine, or raise its container's limit. Otherwise drain the store into a spare one."
                 .to_owned(),
         ..of_store(Kind::StarvedNode, *store, record)
     })
@@ -115,7 +123,7 @@ fn slow_disk(latest: Latest<'_>) -> Option<Finding> {
             count(machine.log_write_time().as_millis() as u64)
         ),
         advice:
-            "Each commit waits for the disks of a majority. Find what else uses this one, or move its regions away."
+            "Each commit waits for the disks of a majority. Find what else uses this one, or drain the store into a spare one."
                 .to_owned(),
         ..of_store(Kind::SlowDisk, *store, record)
     })
@@ -172,7 +180,7 @@ fn slow_network(evidence: &Evidence, latest: Latest<'_>) -> Vec<(u64, Finding)> 
         let finding = Finding {
             summary: format!("Store {store} is slow to reach"),
             evidence: format!("A ping between stores {own} and {peer}, which have the same labels, takes {} ms.", ping.as_millis()),
-            advice: "Check its network, or move its regions away. If it is meant to be far, give the nodes labels that say so."
+            advice: "Check its network, or drain the store into a spare one. If it is meant to be far, give the nodes labels that say so."
                 .to_owned(),
             ..of_store(Kind::SlowNetwork, store, latest[0])
         };

@@ -8,7 +8,7 @@ use kv::{Client, ScanOptions, Txn};
 use pg::quoted;
 use proto::{KeyRange, Timestamp};
 use table::{
-    codec::KeyForm,
+    codec::{KeyForm, key},
     counters::{Counter, Totals},
     statistics::{self, Summary},
 };
@@ -22,9 +22,10 @@ const RECENT: Duration = Duration::from_secs(35);
 const MIN_INSERT_RATE: f64 = 100.0;
 /// The most tables whose keys are looked at.
 const MAX_TABLES: usize = 8;
-/// A key only grows if half of the inserts of this time lie behind what was its end, or [`MAX_KEYS_READ`] of them.
+/// A key only grows if half of the inserts of this time lie behind what was its end. It is shorter where that half would
+/// be more than [`MAX_KEYS_READ`].
 const LOOK_BACK: Duration = Duration::from_secs(3);
-const MAX_KEYS_READ: u64 = 1000;
+const MAX_KEYS_READ: f64 = 5000.0;
 /// The number of shards that is suggested.
 const SHARDS: u32 = 8;
 /// Statistics are stale after at least this many changes.
@@ -102,6 +103,8 @@ fn busiest_inserts<'a>(evidence: &'a Evidence, catalog: &'a CatalogSnapshot) -> 
             .filter(|(_, rate)| time >= 2 * PERIOD && *rate >= MIN_INSERT_RATE)
     };
     let mut tables = Vec::from_iter(evidence.writes(catalog, RECENT).into_iter().filter_map(rate));
+    // The keys of a partition are its parent's, and cannot be changed alone.
+    tables.retain(|(table, _)| table.family.partition.is_none());
     tables.sort_by(|one, other| other.1.total_cmp(&one.1));
     tables.truncate(MAX_TABLES);
     tables
@@ -109,33 +112,51 @@ fn busiest_inserts<'a>(evidence: &'a Evidence, catalog: &'a CatalogSnapshot) -> 
 
 /// Looks where the `rate` inserts a second of `table` have lately gone, in each of its btrees that could be sharded.
 async fn growing_keys(client: &Client, table: &Table, rate: f64, now_us: u64) -> SqlResult<Vec<Finding>> {
+    let look_back = LOOK_BACK.min(Duration::from_secs_f64(2.0 * MAX_KEYS_READ / rate));
     let present = client.begin().await?;
-    let past_us = present.start_ts().physical_us().saturating_sub(LOOK_BACK.as_micros() as u64);
+    let past_us = present.start_ts().physical_us().saturating_sub(look_back.as_micros() as u64);
     let past = client.begin_at(Timestamp::at_micros(past_us));
-    let wanted = ((rate * LOOK_BACK.as_secs_f64() / 2.0) as u64).min(MAX_KEYS_READ);
+    let wanted = (rate * look_back.as_secs_f64() / 2.0) as u64;
 
     let mut findings = Vec::new();
-    for Btree { name, range, remedy } in btrees(table) {
-        let last = ScanOptions { range: range.clone(), limit: 1, reverse: true, ..ScanOptions::default() };
+    for Btree { name, form, remedy } in btrees(table) {
+        let last = ScanOptions { range: form.range(), limit: 1, reverse: true, ..ScanOptions::default() };
         // The past is unreadable just after a purge, or with a very short retention.
         let Some(old_end) = keys(&past, last).await.ok().and_then(|mut keys| keys.pop()) else { continue };
-        let behind = ScanOptions { range: KeyRange::new(old_end, range.end), limit: wanted, ..ScanOptions::default() };
-        if keys(&present, behind).await?.len() as u64 >= wanted {
-            findings.push(Finding {
-                summary: format!("The key of {name} only grows, so one region takes all inserts of {}", table.shown_name()),
-                evidence: format!(
-                    "The table gets {} inserts a second, and those of the last {} s all went to the end of this key.",
-                    count(rate as u64),
-                    LOOK_BACK.as_secs()
-                ),
-                advice: "More nodes do not help such inserts. Hash shards spread them; a range of the key then reads each shard."
-                    .to_owned(),
-                remedy,
-                ..Finding::new(Kind::GrowingKey, Some(table), now_us)
-            });
+        let range = KeyRange::new(old_end.clone(), form.range().end);
+        let behind = keys(&present, ScanOptions { range, limit: wanted, ..ScanOptions::default() }).await?;
+        // Shards go by the first column.
+        let Some(new_end) = behind.last().filter(|_| behind.len() as u64 >= wanted) else { continue };
+        if first_value(&form, &old_end)? == first_value(&form, new_end)? {
+            continue;
         }
+
+        let mut advice =
+            "More nodes do not help such inserts. Hash shards spread them; a range of the key then reads each shard."
+                .to_owned();
+        if !table.family.referrers.is_empty() {
+            advice += " Foreign keys that reference this key must be dropped first, and added again afterwards.";
+        }
+        findings.push(Finding {
+            summary: format!("The key of {name} only grows, so one region takes the inserts of {}", table.shown_name()),
+            evidence: format!(
+                "The table gets {} inserts a second, and most of the latest went to the end of this key.",
+                count(rate as u64)
+            ),
+            advice,
+            remedy,
+            ..Finding::new(Kind::GrowingKey, Some(table), now_us)
+        });
     }
     Ok(findings)
+}
+
+/// Returns the encoded value of a key's first column.
+fn first_value<'a>(form: &KeyForm, key: &'a [u8]) -> SqlResult<&'a [u8]> {
+    let values = form.values_in(key);
+    let mut rest = values;
+    key::skip(&mut rest, form.columns()[0].1)?;
+    Ok(&values[..values.len() - rest.len()])
 }
 
 async fn keys(txn: &Txn, options: ScanOptions) -> SqlResult<Vec<Bytes>> {
@@ -150,7 +171,7 @@ async fn keys(txn: &Txn, options: ScanOptions) -> SqlResult<Vec<Bytes>> {
 /// A primary key or an index without shards.
 struct Btree {
     name: String,
-    range: KeyRange,
+    form: KeyForm,
     /// The statements that give it shards.
     remedy: String,
 }
@@ -169,7 +190,7 @@ fn btrees(table: &Table) -> Vec<Btree> {
 
     let primary = table.primary_key.iter().filter(|_| table.hash_shards == 0).map(|name| Btree {
         name: name.clone(),
-        range: KeyForm::primary(table).range(),
+        form: KeyForm::primary(table),
         remedy: replace_constraint(name, "PRIMARY KEY", with_shards(names(&table.key), &[])),
     });
 
@@ -187,7 +208,7 @@ fn btrees(table: &Table) -> Vec<Btree> {
             let old = qualified(table, &index.name);
             format!("CREATE {unique}INDEX CONCURRENTLY ON {relation} {definition}; DROP INDEX CONCURRENTLY {old};")
         };
-        Btree { name: index.name.clone(), range: KeyForm::secondary(table, index).range(), remedy }
+        Btree { name: index.name.clone(), form: KeyForm::secondary(table, index), remedy }
     });
     primary.chain(secondary).collect()
 }

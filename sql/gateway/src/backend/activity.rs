@@ -101,7 +101,7 @@ impl RunningStatement {
 
     /// Describes the statement `sql` of `role` in `database`.
     pub fn new(role: u32, database: u32, sql: &str) -> Self {
-        let text = normalise::with_parameters(sql.trim());
+        let text = normalise::beginning_with_parameters(sql.trim());
         let text = crate::secrets::without_secrets(&text[..text.floor_char_boundary(MAX_QUERY_BYTES)]).to_owned();
         RunningStatement { role, database, query_id: normalise::query_id(sql), text }
     }

@@ -71,7 +71,7 @@ impl TreeBuilder<'_> {
                 } else {
                     index_scan_node("Index Scan", primary_index_name(table), false)
                 };
-                let written = self.written_conditions(table.id, alias, !key_conditions.is_empty());
+                let written = self.written_conditions(table.id, alias, key_conditions.len());
                 let (index_conditions, filter) = written.filter(|_| !operator.filter.is_empty()).unzip();
                 let index_conditions = index_conditions.unwrap_or_else(|| Property::all_of(key_conditions.clone()));
                 (
@@ -107,7 +107,7 @@ impl TreeBuilder<'_> {
 
     /// Returns the index conditions and the filter of a scan as the statement has them, with its parameters. The engine
     /// knows them only in its own encodings. `None` unless the row plan has one such scan, with conditions of its own.
-    fn written_conditions(&self, table: u32, alias: &str, is_bounded: bool) -> Option<(Property, Property)> {
+    fn written_conditions(&self, table: u32, alias: &str, bound_count: usize) -> Option<(Property, Property)> {
         let scans = self.input.plan.nodes().into_iter().filter_map(|node| match &*node.kind {
             NodeKind::Scan(scan) if scan.table.id == table && scan.alias == alias => Some(scan),
             _ => None,
@@ -119,7 +119,7 @@ impl TreeBuilder<'_> {
         let is_own = |condition: &&Expr| condition.find(0, &mut |part, _| is_foreign(part)).is_none();
         let mut bounds = Vec::from_iter(read.bounds.conditions.iter().filter(is_own));
         let mut filter = Vec::from_iter(scan.filter.iter().map(Scalar::expr).filter(is_own));
-        match (is_bounded, read.bounds.index.is_none() && !bounds.is_empty()) {
+        match (bound_count > 0, read.bounds.index.is_none() && bounds.len() == bound_count) {
             (true, true) => {}
             (true, false) => return None,
             (false, _) => {

@@ -31,6 +31,7 @@ impl ScanReview {
 impl Drop for ScanReview {
     fn drop(&mut self) {
         let ScanReview { rows_read, rows_kept, .. } = *self;
+        self.counters.claim_rows(rows_read);
         if WastefulScan::is_wasteful(rows_read, rows_kept)
             && let KeyPlan::Read(read) = &*self.plan
             && let Some(candidate) =

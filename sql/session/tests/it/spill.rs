@@ -105,7 +105,7 @@ async fn the_columnar_engine_checks_its_files() {
     };
     let mut session = open(intact.clone()).await;
     let plan = rows(&mut session, &format!("EXPLAIN ANALYZE {SORT}")).await.unwrap().concat().join("\n");
-    assert!(plan.contains("SortExec") && !plan.contains("Row Plan") && intact.written_bytes() > 0, "{plan}");
+    assert!(plan.contains("(Columnar)") && plan.contains("Spilled to Disk") && !plan.contains("Row Plan") && intact.written_bytes() > 0, "{plan}");
     assert_eq!(rows(&mut session, SORT).await.unwrap(), [["1"]]);
 
     let mut session = open(SpillSpace::with_damage(4 * MEMORY_BYTES, DAMAGES[0])).await;
@@ -139,15 +139,23 @@ async fn the_columnar_engine_spills_joins() {
         let expected = rows(&mut session, &format!("SET flaredb.columnar = off; {join}")).await.unwrap();
         assert_eq!(rows(&mut session, &format!("SET flaredb.columnar = force; {join}")).await.unwrap(), expected);
         let plan = rows(&mut session, &format!("EXPLAIN ANALYZE {join}")).await.unwrap().concat();
-        assert!(plan.iter().any(|line| line.contains("HashJoin") && line.contains("spilled")), "{plan:#?}");
+        assert!(columnar_hash_join(&plan).is_some_and(|join| join.contains("Spilled to Disk")), "{plan:#?}");
     }
 
     let wide = "CREATE TABLE doc AS SELECT g AS k, repeat(md5(g::text), 100) AS body FROM generate_series(1, 9) g; ANALYZE doc; \
                 EXPLAIN ANALYZE SELECT count(*) FROM a JOIN doc USING (k) WHERE body > t";
-    let plan = rows(&mut session, wide).await.unwrap().concat().join("\n");
-    assert!(!plan.contains("HashJoinExec"), "a batch of such rows would exceed the memory: {plan}");
+    let plan = rows(&mut session, wide).await.unwrap().concat();
+    assert_eq!(columnar_hash_join(&plan), None, "a batch of such rows would exceed the memory");
 
     let shared =
         "EXPLAIN ANALYZE WITH w AS (TABLE doc) SELECT count(*) FROM w a JOIN w b USING (k) WHERE a.body >= b.body";
-    assert!(!rows(&mut session, shared).await.unwrap().concat().join("\n").contains("HashJoinExec"));
+    assert_eq!(columnar_hash_join(&rows(&mut session, shared).await.unwrap().concat()), None);
+}
+
+/// Returns the properties of the first hash join below a columnar node.
+fn columnar_hash_join(plan: &[String]) -> Option<String> {
+    let columnar = plan.iter().skip_while(|line| !line.contains("(Columnar)"));
+    let columnar = columnar.take_while(|line| !line.contains("Row Plan"));
+    let join = columnar.skip_while(|line| !line.contains("Hash Cond")).take_while(|line| !line.contains("->"));
+    Some(String::from_iter(join.map(String::as_str))).filter(|properties| !properties.is_empty())
 }

@@ -21,8 +21,8 @@ use table::codec::key_text::HIDDEN;
 
 use super::{rows::int_datum, sessions::timestamp_datum};
 
-/// The most samples that the view shows. They are the newest.
-const MAX_SAMPLES: usize = 100_000;
+/// The view has this many of the newest samples, then as many of every third, then of every ninth, and so on.
+const ROWS_PER_STRIDE: u32 = 25_000;
 
 fn optional_text(value: Option<impl AsRef<str>>) -> Datum {
     value.map_or(Datum::Null, |value| text(value.as_ref()))
@@ -35,14 +35,19 @@ pub(super) async fn add_history_rows(
     catalog: &CatalogSnapshot,
 ) -> SqlResult<()> {
     require_history(client)?;
-    let mut samples = 0;
+    let (mut shown, mut skipped) = (0, 0);
     wait_history::visit(client, 0..u64::MAX, |record: Record| {
         memory::check_room(record.samples.len() << 10)?;
         for (at_us, sample, statement) in record.timed_samples().rev() {
-            add_sample_row(rows, catalog, &record, (at_us, sample, statement));
+            let stride = 3_u32.pow(shown / ROWS_PER_STRIDE);
+            skipped = (skipped + 1) % stride;
+            if skipped == 0 {
+                shown += 1;
+                add_sample_row(rows, catalog, &record, (at_us, sample, statement));
+                rows.amend(&[("seconds", Datum::Float8(sample.seconds() * f64::from(stride)))]);
+            }
         }
-        samples += record.samples.len();
-        Ok(samples < MAX_SAMPLES)
+        Ok(true)
     })
     .await
 }
@@ -64,7 +69,6 @@ fn add_sample_row(
 ) {
     rows.push(&[
         ("sample_time", timestamp_datum(at_us)),
-        ("seconds", Datum::Float8(sample.seconds())),
         ("store_id", int_datum(record.store_id)),
         ("pid", int4(sample.pid as i32)),
         ("usename", optional_text(catalog.roles().by_oid(statement.role).map(|role| &role.name))),

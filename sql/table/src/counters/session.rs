@@ -137,6 +137,8 @@ pub struct SessionCounters {
     catalog: OnceLock<Arc<SessionCatalog>>,
     /// The rows that the session's scans have read since it began.
     rows_read: AtomicU64,
+    /// Those of them that a plan has claimed as its own.
+    rows_claimed: AtomicU64,
     /// Whether `wasteful_scans` has any, which each statement asks.
     has_wasteful_scans: AtomicBool,
     wasteful_scans: Mutex<Vec<WastefulScan>>,
@@ -157,6 +159,7 @@ impl SessionCounters {
             tracks_counts,
             catalog: OnceLock::new(),
             rows_read: AtomicU64::new(0),
+            rows_claimed: AtomicU64::new(0),
             has_wasteful_scans: AtomicBool::new(false),
             wasteful_scans: Mutex::default(),
         }
@@ -170,6 +173,17 @@ impl SessionCounters {
     /// Returns the rows that the session's scans have read since it began. Those of a full scan count at its end.
     pub fn rows_read(&self) -> u64 {
         self.rows_read.load(Ordering::Relaxed)
+    }
+
+    /// Returns the rows read that no plan has claimed. Its growth during a plan's run is what that plan has read itself,
+    /// since the plans of its functions and triggers end first.
+    pub fn unclaimed_rows(&self) -> u64 {
+        self.rows_read().saturating_sub(self.rows_claimed.load(Ordering::Relaxed))
+    }
+
+    /// Says that a plan has read `rows` of [`SessionCounters::rows_read`].
+    pub fn claim_rows(&self, rows: u64) {
+        self.rows_claimed.fetch_add(rows, Ordering::Relaxed);
     }
 
     /// Notes a wasteful scan of the running statement. Only its first few are kept.

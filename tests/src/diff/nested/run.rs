@@ -144,7 +144,7 @@ impl Comparison<'_> {
         // A columnar node shows its row plan if the engine has declined the block at its start.
         let plan = self.sessions.plan(Backend::Columns, statement).await;
         let is_declined = plan.iter().any(|line| line.trim() == "Row Plan");
-        let has_columnar_root = plan.first().is_some_and(|root| root == "Columnar");
+        let has_columnar_root = plan.first().is_some_and(|root| root == "Custom Scan (Columnar)");
 
         self.summary.sampled_plans += 1;
         self.summary.columnar_plans += u64::from(has_columnar_root && !is_declined);

@@ -1,78 +1,22 @@
-"""Scenarios for the console in Debian's Chromium, run by browser.rs: browser.py SCENARIO NODES_AS_JSON."""
+"""Scenarios for the console in Debian's Chromium, run by browser.rs with the arguments SCENARIO NODES_AS_JSON."""
 
 import concurrent.futures
 import json
 import os
-import shutil
+import pathlib
 import signal
 import sys
+import tempfile
 
 import psycopg
 from selenium import webdriver
-from selenium.common.exceptions import StaleElementReferenceException, TimeoutException
-from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
-from selenium.webdriver.support.ui import WebDriverWait
 
-DEADLINE_SECONDS = 60
-PASSWORD = "pencil"
+from tests.harness.console import DEADLINE_SECONDS, PASSWORD, Console
+from tests.harness.servers import Postgres
+
 # Harmless markup. If a page parsed it, the page would have an element <u>.
 MARKUP = "<u>x</u>"
-
-
-class Console:
-    """A browser on the console of one node."""
-
-    def __init__(self, node):
-        options = webdriver.ChromeOptions()
-        options.binary_location = shutil.which("chromium") or shutil.which("chromium-browser")
-        for flag in (
-            "--headless=new",
-            "--window-size=1440,900",
-            "--no-proxy-server",
-            "--disable-dev-shm-usage",
-            "--disable-gpu",
-        ):
-            options.add_argument(flag)
-        if os.geteuid() == 0:
-            options.add_argument("--no-sandbox")  # Chromium's sandbox refuses to run as root.
-        options.set_capability("goog:loggingPrefs", {"browser": "SEVERE"})
-        self.url = f"http://{node['http']}/"
-        self.driver = webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options)
-
-    def text(self, selector):
-        return self.driver.execute_script("return document.querySelector(arguments[0])?.innerText ?? ''", selector)
-
-    def until(self, what, condition):
-        wait = WebDriverWait(self.driver, DEADLINE_SECONDS, 0.2, [StaleElementReferenceException])
-        try:
-            return wait.until(lambda _: condition())
-        except TimeoutException:
-            raise AssertionError(
-                f"{what}: not within {DEADLINE_SECONDS} s. The page says:\n{self.text('body')}"
-            ) from None
-
-    def expect(self, selector, text):
-        self.until(f"{selector} shows {text!r}", lambda: text in self.text(selector))
-
-    def click(self, label, within="//*"):
-        """Clicks a button or a link. `within` is an XPath."""
-        path = f"{within}//*[(self::button or self::a) and text()='{label}']"
-        self.until(f"{label} is clicked", lambda: self.driver.find_element(By.XPATH, path).click() or True)
-
-    def log_in(self, user="postgres", password=PASSWORD):
-        self.driver.get(self.url)
-        self.until("the login form", lambda: self.driver.find_element(By.NAME, "user")).send_keys(user)
-        self.driver.find_element(By.NAME, "password").send_keys(password)
-        self.click("Log in")
-
-    def check_log(self):
-        """Fails after an exception in a script or a violation of the content security policy.
-
-        Refused requests are expected.
-        """
-        errors = [entry for entry in self.driver.get_log("browser") if entry["source"] != "network"]
-        assert not errors, errors
 
 
 def connect(node):
@@ -128,6 +72,58 @@ def blocked_statement(console, nodes, sql):
     assert isinstance(error, psycopg.errors.QueryCanceled) and "user request" in str(error), error
     console.expect("#waits", "No session waits")
     sql.execute("COMMIT")
+
+
+def past_lock_wait(console, nodes, sql):
+    sql.execute("CREATE TABLE accounts (id int PRIMARY KEY, balance int)")
+    sql.execute("INSERT INTO accounts VALUES (7, 0)")
+    sql.execute("SELECT pg_sleep(2) AS before_the_peak")
+    sql.execute("BEGIN")
+    sql.execute("UPDATE accounts SET balance = 1 WHERE id = 7")
+    waiters = [in_background(nodes[0], "UPDATE accounts SET balance = balance + 2 WHERE id = 7") for _ in range(5)]
+
+    console.log_in()
+    console.click(f"Session {sql.info.backend_pid} is idle in its transaction, and blocks others at a row of accounts")
+    console.expect("#findings", "pg_terminate_backend")
+    sql.execute("COMMIT")
+    concurrent.futures.wait(waiters)
+
+    console.expect("#wait-statements", "before_the_peak")
+    console.click("Peak")
+    console.expect("#wait-scope", "Whole chart")
+    console.expect("#wait-statements tbody tr", "balance = balance +")
+    console.expect("#wait-statements tbody tr", "Locks")
+    console.expect("#wait-locks", "accounts (7)")
+    console.expect("#wait-locks", f"Session {sql.info.backend_pid}, idle after")
+
+
+def stuck_subscription(console, _nodes, sql):
+    def lag_seconds():
+        number, unit = console.text("#subscriptions td:last-child").split()[:2]
+        return float(number) * {"s": 1, "min": 60}.get(unit, 0)
+
+    with tempfile.TemporaryDirectory() as folder:
+        # PostgreSQL may run as another user.
+        for parent in (pathlib.Path(folder), pathlib.Path(folder).parent):
+            parent.chmod(0o755)
+        with Postgres(pathlib.Path(folder) / "publisher", standbys=0) as publisher:
+            publisher.sql("ALTER SYSTEM SET wal_level = logical")
+            publisher.crash()
+            publisher.sql("CREATE TABLE orders (id int PRIMARY KEY); CREATE PUBLICATION all_orders FOR TABLE orders")
+            sql.execute("CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (1)")
+            source = f"host=127.0.0.1 port={publisher.sql_port()} user=postgres"
+            sql.execute(f"CREATE SUBSCRIPTION s CONNECTION '{source}' PUBLICATION all_orders WITH (copy_data = off)")
+            publisher.sql("INSERT INTO orders VALUES (1)")
+
+            console.log_in()
+            console.expect("#attention", "ubscription")
+            console.click("Replication")
+            for text in ("failing", "orders", "duplicate key", "finished at"):
+                console.expect("#subscriptions", text)
+            # Each retry would begin a wrong lag anew.
+            console.until("the lag grows beyond the pause between retries", lambda: lag_seconds() >= 12)
+            sql.execute("DELETE FROM orders")
+            console.expect("#subscriptions", "applying")
 
 
 def frozen_node(console, nodes, _sql):
@@ -248,6 +244,7 @@ def hostile_names(console, nodes, sql):
     other.execute(f'CREATE TABLE "{MARKUP}" (key text PRIMARY KEY)')
     other.execute(f"""ALTER TABLE "{MARKUP}" SPLIT AT VALUES ('{MARKUP}')""")
     other.execute(f'SELECT count(*) FROM "{MARKUP}"')
+    other.execute(f'SELECT pg_sleep(2) AS "{MARKUP}"')
     region = sql.execute("SELECT region_id FROM flaredb.regions WHERE start_pretty LIKE '(%'").fetchone()[0]
 
     console.log_in(MARKUP)
@@ -259,6 +256,7 @@ def hostile_names(console, nodes, sql):
         "heat": (".tools", "requests/s"),
         "metrics": (".columns", "Free disk space"),
         "sessions": ("#sessions", MARKUP),
+        "insights": ("#wait-statements", MARKUP),
         "usage": ("#usage", "postgres"),
         "jobs": (".content", "No COPY"),
         "replication": ("#slots", "no replication slot"),
@@ -378,12 +376,9 @@ def main():
     scenario, nodes = globals()[sys.argv[1]], json.loads(sys.argv[2])
     with connect(nodes[0]) as sql:
         sql.execute(f"ALTER ROLE postgres PASSWORD '{PASSWORD}'")
-        console = Console(nodes[0])
-        try:
+        with Console(nodes[0]["url"]) as console:
             scenario(console, nodes, sql)
             console.check_log()
-        finally:
-            console.driver.quit()
 
 
 if __name__ == "__main__":

@@ -7,13 +7,31 @@ use tests::{
 };
 
 async fn run_scenario(name: &str, nodes: usize) {
-    let cluster = Cluster::start_ready(nodes).await;
-    let describe = |node: &Node| json!({ "http": node.http_address(), "grpc": node.address(), "dsn": node.connection(), "pid": node.pid() });
+    run_on(&Cluster::start_ready(nodes).await, "http", name);
+}
+
+fn run_on(cluster: &Cluster, scheme: &str, name: &str) {
+    let describe = |node: &Node| {
+        let url = format!("{scheme}://{}/", node.http_address());
+        json!({ "url": url, "grpc": node.address(), "dsn": node.connection(), "pid": node.pid() })
+    };
     let nodes = json!(Vec::from_iter(cluster.nodes().iter().map(describe))).to_string();
     let mut python = tests::python();
-    python.arg(source::root().join("tests/tests/it/console/browser.py")).args([name, &nodes]);
+    python.current_dir(source::root()).args(["-B", "-m", "tests.tests.it.console.browser", name, &nodes]);
     // Put Chromium's temporary profile into the cluster's folder, so that it is deleted with that folder.
     output(python.env("TMPDIR", cluster.dir())).unwrap_or_else(|error| panic!("{name}: {error}"));
+}
+
+#[test]
+fn a_stuck_subscription_to_postgresql_shows_its_lag_over_https() {
+    let cluster = Cluster::start_secured(1);
+    cluster.nodes()[0].set_password("postgres", "pencil").unwrap();
+    run_on(&cluster, "https", "stuck_subscription");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peak_leads_to_a_lock_wait_that_has_ended() {
+    run_scenario("past_lock_wait", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,7 +9,7 @@ use tests::{
 
 use super::client::{Client, request};
 
-const READS: [&str; 17] = [
+const READS: [&str; 19] = [
     "/api/session",
     "/api/cluster",
     "/api/region?id=1",
@@ -24,6 +24,8 @@ const READS: [&str; 17] = [
     "/api/sizes?order=writes&search=t",
     "/api/sessions",
     "/api/statements",
+    "/api/findings",
+    "/api/waits?length_ms=300000",
     "/api/usage",
     "/api/jobs",
     "/api/replication",

@@ -213,9 +213,13 @@ impl crate::Session {
 
 async fn send_signal(view: &SessionView<'_>, signal: SignalRequest) -> SqlResult<bool> {
     // The privilege depends on the role of the target session, so look that up on all nodes.
-    if !view.snapshot().is_superuser() {
+    // Its node checks the start again, unless it runs the previous release.
+    if !view.snapshot().is_superuser() || signal.started_us != 0 {
         let sessions = view.gateway.client().gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
-        let targets: Vec<_> = sessions.filter(|session| session.pid == signal.pid).collect();
+        let targets = Vec::from_iter(sessions.filter(|session| {
+            let started_us = if signal.terminate { session.started_us } else { session.query_started_us };
+            session.pid == signal.pid && [0, started_us].contains(&signal.started_us)
+        }));
         if targets.is_empty() {
             return Ok(false);
         }

@@ -1,0 +1,1 @@
+"""The fault test `console`. `__main__` describes it."""
