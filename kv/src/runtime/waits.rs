@@ -268,13 +268,17 @@ impl Timeline {
         state.unresolved_sample = now().filter(|_| event == WaitEvent::Store);
         state.resolved_sample = None;
         let task = state.awaited_task.as_ref().filter(|_| event == WaitEvent::ReadAhead);
-        let of_task = task.map(|task| task.sample()).filter(|wait| !matches!(wait.event, WaitEvent::None | WaitEvent::Other));
+        let of_task =
+            task.map(|task| task.sample()).filter(|wait| !matches!(wait.event, WaitEvent::None | WaitEvent::Other));
         of_task.unwrap_or_else(|| wait_of(event, &state.lock.0, state.lock.1))
     }
 
     /// Creates the timeline of a task that works for another, which will ask only for its waits.
     fn of_helper() -> Arc<Self> {
-        Arc::new(Timeline { state: Mutex::new(State { ignores_runs: true, ..State::default() }), ..Timeline::default() })
+        Arc::new(Timeline {
+            state: Mutex::new(State { ignores_runs: true, ..State::default() }),
+            ..Timeline::default()
+        })
     }
 
     /// Returns what another node was waiting for at the last sample, if it has answered and was waiting.

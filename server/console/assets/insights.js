@@ -147,10 +147,9 @@ function statementTable({ statements }) {
 }
 
 function lockTable({ locks }) {
+  const name = ({ pid, is_idle }) => (pid ? `Session ${pid}, ${is_idle ? "idle after" : "running"}` : "No session, since");
   const blocker = ({ blocker: by }) =>
-    by
-      ? [h("", `Session ${by.pid}, ${by.is_idle ? "idle after" : "running"}`), h("code.clamp", by.statement.query)]
-      : h(".muted", "Short transactions, or a prepared one");
+    by ? [h("", name(by)), h("code.clamp", by.statement.query)] : h(".muted", "Short transactions");
   return table(
     [
       ["Lock", (row) => [h("", [row.table, row.key].filter(Boolean).join(" ")), h(".muted", row.event)], "wrap"],

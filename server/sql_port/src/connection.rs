@@ -585,6 +585,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 Step::CopyOut(format) => say.copy_response(false, format),
                 Step::CopyData(messages) => {
                     self.hold_statement(messages.data().len())?;
+                    let _wait = kv::waits::begin(kv::waits::WaitEvent::ClientWrite);
                     for data in messages.iter() {
                         self.stream.send_copy_data(data).await.map_err(|error| self.abandon_results(error))?;
                     }

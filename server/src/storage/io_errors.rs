@@ -26,7 +26,7 @@ use anyhow::Context;
 use axum::{
     Router,
     http::{StatusCode, header},
-    routing::get,
+    routing::any,
 };
 use kv::Clock;
 use node::{FoundingError, StartError, replacement};
@@ -202,15 +202,15 @@ async fn wait_until_readable(data_dir: &Path, retry: &mut ReadRetry, reason: &st
     }
 }
 
-/// Answers the probes. It closes each connection, which would otherwise keep this answer after the node has started.
+/// Answers the probes, and tells a console why it is absent. It closes each connection, which would otherwise keep this answer after the node has started.
 fn probe_router(reason: &str) -> Router {
     let answer = |status: StatusCode, body: String| {
-        get(move || std::future::ready((status, [(header::CONNECTION, "close")], body.clone())))
+        any(move || std::future::ready((status, [(header::CONNECTION, "close")], body.clone())))
     };
     let not_ready = format!("I/O error: this node keeps its files, and tries again: {reason}\n");
     Router::new()
         .route("/healthz", answer(StatusCode::OK, "ok\n".into()))
-        .route("/readyz", answer(StatusCode::SERVICE_UNAVAILABLE, not_ready))
+        .fallback(answer(StatusCode::SERVICE_UNAVAILABLE, not_ready))
 }
 
 /// Returns whether another node reports that every region has a leader, although this store does not run.

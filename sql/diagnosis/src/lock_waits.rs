@@ -18,6 +18,9 @@ use proto::wire::{RowLockStatus, SessionStatus, TableUse};
 
 use crate::events;
 
+/// How the statement of a prepared transaction begins. Its name follows.
+pub(crate) const PREPARE: &str = "PREPARE TRANSACTION ";
+
 /// A session's wait for a lock: the kind of lock, and the sessions that block it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockWait {
@@ -27,6 +30,8 @@ pub struct LockWait {
     pub key: Bytes,
     /// The process ids of the sessions that hold a conflicting lock, or wait for one further ahead in the queue.
     pub blockers: BTreeSet<u32>,
+    /// The start timestamps of their transactions, which tell prepared ones apart.
+    pub transactions: BTreeSet<u64>,
 }
 
 /// The lock waits of the cluster at one moment.
@@ -34,6 +39,7 @@ pub struct LockWait {
 pub struct LockWaits {
     /// The waits by process id.
     pub by_pid: BTreeMap<u32, LockWait>,
+    /// A prepared transaction is among them, as a session whose last statement has prepared it.
     sessions: Vec<SessionStatus>,
 }
 
@@ -43,9 +49,12 @@ impl LockWaits {
         let mut seen = BTreeSet::from([pid]);
         let mut unvisited = vec![pid];
         while let Some(waiter) = unvisited.pop() {
-            for blocker in self.by_pid.get(&waiter).into_iter().flat_map(|wait| &wait.blockers) {
+            let wait = self.by_pid.get(&waiter)?;
+            for blocker in &wait.blockers {
                 if !self.by_pid.contains_key(blocker) {
-                    return self.sessions.iter().find(|session| session.pid == *blocker);
+                    let mut sessions = self.sessions.iter().filter(|session| session.pid == *blocker);
+                    return sessions
+                        .find(|session| *blocker != PREPARED_PID || wait.transactions.contains(&session.transaction));
                 }
                 unvisited.extend(seen.insert(*blocker).then_some(*blocker));
             }
@@ -58,14 +67,25 @@ impl LockWaits {
 pub async fn fetch(client: &kv::Client) -> SqlResult<LockWaits> {
     // Each may wait for a silent node.
     let (gateways, locks, prepared) = futures::join!(client.gateways(), client.row_locks(), prepared::read_all(client));
-    let (gateways, locks) = (gateways?, locks?);
-    let mut uses = Vec::from_iter(prepared?.into_iter().flat_map(|record| record.table_locks));
+    let (gateways, locks, prepared) = (gateways?, locks?, prepared?);
+    let prepared_sessions = Vec::from_iter(prepared.iter().map(|record| SessionStatus {
+        pid: PREPARED_PID,
+        role: record.owner,
+        database_id: record.database,
+        transaction: record.start_ts,
+        transaction_started_us: record.prepared_us,
+        query: format!("{PREPARE}{}", analyzer::deparse::literal(&record.gid)).into(),
+        ..SessionStatus::default()
+    }));
+    let mut uses = Vec::from_iter(prepared.into_iter().flat_map(|record| record.table_locks));
     let mut sessions = Vec::new();
     for (_, gateway) in gateways {
         uses.extend(gateway.uses);
         sessions.extend(gateway.sessions);
     }
-    Ok(LockWaits { by_pid: waits(&sessions, locks.iter().map(|(_, lock)| lock), &uses), sessions })
+    let by_pid = waits(&sessions, locks.iter().map(|(_, lock)| lock), &uses);
+    sessions.extend(prepared_sessions);
+    Ok(LockWaits { by_pid, sessions })
 }
 
 fn waits<'a>(
@@ -87,6 +107,7 @@ fn waits<'a>(
         let wait = waits.entry(*pid).or_default();
         wait.event = events::of_lock_queue(&lock.key);
         wait.key = lock.key.clone();
+        wait.transactions.extend(&lock.waits_for);
         wait.blockers.extend(lock.waits_for.iter().filter_map(|ts| pids.get(ts)).filter(|other| *other != pid));
     }
 
@@ -98,8 +119,10 @@ fn waits<'a>(
         let wait = waits.entry(waiting_use.pid).or_default();
         wait.event = WaitEvent::Relation;
         wait.key = queue_key(waiting_use.table.into());
-        wait.blockers
-            .extend(holders.filter(|holder| modes(holder).exclude_any(modes(waiting_use))).map(|holder| holder.pid));
+        for holder in holders.filter(|holder| modes(holder).exclude_any(modes(waiting_use))) {
+            wait.blockers.insert(holder.pid);
+            wait.transactions.insert(holder.transaction);
+        }
     }
     waits
 }

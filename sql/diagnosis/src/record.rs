@@ -137,6 +137,9 @@ pub struct Scans {
     /// The rows that they have needed.
     #[prost(uint64, tag = "7")]
     pub rows_kept: u64,
+    /// Whether the index is a GIN index.
+    #[prost(bool, tag = "8")]
+    pub is_inverted: bool,
 }
 
 /// The rows of one table that a node's sessions have written.
@@ -189,6 +192,9 @@ pub struct Machine {
     /// The time of a ping to each store that answers, by its id.
     #[prost(btree_map = "uint64, uint64", tag = "8")]
     pub ping_us: std::collections::BTreeMap<u64, u64>,
+    /// How late the recorder's timer was at most.
+    #[prost(uint64, tag = "9")]
+    pub longest_pause_us: u64,
 }
 
 impl Machine {

@@ -7,7 +7,11 @@ use std::{
     time::Duration,
 };
 
-use catalog::{RelationId, error::SqlResult, store::wait_history};
+use catalog::{
+    RelationId,
+    error::SqlResult,
+    store::{prepared::PREPARED_PID, wait_history},
+};
 use futures::future::{Either, join, select};
 use gateway::{
     Gateway,
@@ -236,6 +240,7 @@ impl<'a> Recorder<'a> {
                 table: index.table,
                 table_version: index.table_version,
                 keys: index.keys,
+                is_inverted: index.is_inverted,
                 calls: runs.calls,
                 rows_read: runs.rows_read,
                 rows_kept: runs.rows_kept,
@@ -256,6 +261,7 @@ impl<'a> Recorder<'a> {
             cpu_us: micros(reading.cpu.saturating_sub(before.cpu)),
             core_wait_us: micros(reading.core_wait.saturating_sub(before.core_wait)),
             timer_delay_us: micros(delays.iter().sum::<Duration>() / delays.len().max(1) as u32),
+            longest_pause_us: micros(delays.iter().max().copied().unwrap_or_default()),
             log_writes: reading.log_writes.0.saturating_sub(before.log_writes.0),
             log_write_us: micros(reading.log_writes.1.saturating_sub(before.log_writes.1)),
             ping_us: reading.pings.into_iter().map(|(store, time)| (store, micros(time))).collect(),
@@ -301,10 +307,15 @@ impl OpenSample {
                 is_idle: session.state() != SessionState::Active,
                 transaction_started_us: session.transaction_started_us,
             };
-            (
-                blocker,
-                RunningStatement::new(session.role, session.database_id, &String::from_utf8_lossy(&session.query)),
-            )
+            let text = String::from_utf8_lossy(&session.query);
+            let statement = RunningStatement::new(session.role, session.database_id, &text);
+            // Every role sees the name of a prepared transaction.
+            let prepared = || RunningStatement {
+                query_id: session.transaction as i64,
+                text: text.to_string(),
+                ..statement.clone()
+            };
+            (blocker, if session.pid == PREPARED_PID { prepared() } else { statement.clone() })
         });
     }
 }

@@ -1,9 +1,10 @@
 //! Finds the indexes that a plan has lacked. It is asked only after a run that has read many rows.
 //!
-//! A scan needs an index if few of its rows are wanted, and a btree can find those: by the comparisons of its filter,
+//! A scan needs an index if few of its rows are wanted, and an index can find those: by the comparisons of its filter,
 //! by its join with a few rows, or by the order of a LIMIT. How many rows are wanted is the planner's estimate, which
 //! both engines have.
 
+use analyzer::deparse::literal;
 use catalog::TableDescriptor;
 use pg::{
     eval::as_column,
@@ -46,7 +47,8 @@ pub fn wasteful_scans(plan: &Plan, rows_read: u64) -> Vec<WastefulScan> {
         if is_large
             && WastefulScan::is_wasteful(rows_read, rows_kept)
             && scans.iter().all(|other| other.candidate.table != scan.table.id)
-            && let Some(candidate) = candidate(&scan.table, equality_keys(scan).chain(further_keys))
+            && let Some(candidate) =
+                candidate(&scan.table, equality_keys(scan).chain(further_keys)).or_else(|| inverted_candidate(scan))
         {
             scans.push(WastefulScan { candidate, rows_read, rows_kept });
         }
@@ -64,15 +66,50 @@ pub fn candidate(table: &TableDescriptor, keys: impl Iterator<Item = String>) ->
     }
 
     let name = |at: usize| quoted(&table.columns[at].name);
-    let plain = table.indexes.iter().map(|index| Vec::from_iter(index.positions().map(name)));
-    let computed = table.expression_indexes.iter().map(|index| index.keys.iter().map(|key| key.expr.clone()).collect());
+    let plain = table.public_indexes().map(|index| Vec::from_iter(index.positions().map(name)));
+    let computed = table
+        .expression_indexes
+        .iter()
+        .filter(|index| index.public)
+        .map(|index| index.keys.iter().map(|key| key.expr.clone()).collect());
     let mut existing = plain.chain(computed).chain([table.key.iter().copied().map(name).collect()]);
     let begins_with_keys = |index: Vec<String>| {
         index.get(..distinct_keys.len()).is_some_and(|first| first.iter().all(|key| distinct_keys.contains(key)))
     };
 
     let is_missing = !table.is_temporary() && !existing.any(begins_with_keys);
-    is_missing.then_some(IndexCandidate { table: table.id, table_version: table.version, keys: distinct_keys })
+    is_missing.then_some(IndexCandidate {
+        table: table.id,
+        table_version: table.version,
+        keys: distinct_keys,
+        is_inverted: false,
+    })
+}
+
+/// Returns a GIN index for a containment or a text search in the filter of `scan`.
+fn inverted_candidate(scan: &Scan) -> Option<IndexCandidate> {
+    const FUNCTIONS: [&str; 5] = ["jsonb_contains", "jsonb_exists", "arraycontains", "arrayoverlap", "ts_match_vq"];
+    let key = scan.filter.iter().find_map(|condition| {
+        let (_, [key, _]) = builtin_call(condition.expr()).filter(|(name, _)| FUNCTIONS.contains(&name.as_str()))?
+        else {
+            return None;
+        };
+        key_of(scan, key)
+    })?;
+    Some(IndexCandidate { is_inverted: true, ..candidate(&scan.table, std::iter::once(key))? })
+}
+
+/// Returns the name and the arguments of a built-in function. Only such a name is found by any search path.
+fn builtin_call(expr: &Expr) -> Option<(String, &[Expr])> {
+    let ExprKind::Func(call) = &without_relabeling(expr).kind else { return None };
+    (pg::overrides::original_oid(call.oid) < pg::oids::FIRST_USER).then(|| (function_name(call.oid), &call.args[..]))
+}
+
+fn constant_text(expr: &Expr) -> Option<&str> {
+    match without_relabeling(expr).as_const()? {
+        pg::Value::Text(text) => Some(text),
+        _ => None,
+    }
 }
 
 fn needs_of(node: &Node) -> Vec<Need<'_>> {
@@ -132,6 +169,13 @@ fn equality_keys(scan: &Scan) -> impl Iterator<Item = String> {
 /// Returns the key of each of `conditions` that a btree of the scan's table could test, and whether it is an equality.
 fn comparisons<'a>(scan: &'a Scan, conditions: impl Iterator<Item = &'a Expr>) -> impl Iterator<Item = (String, bool)> {
     conditions.filter_map(move |condition| {
+        if let Some((name, [key, pattern, ..])) = builtin_call(condition)
+            && name == "textlike"
+        {
+            let has_prefix = constant_text(pattern)?.starts_with(|first| !matches!(first, '%' | '_'));
+            return Some((key_of(scan, key).filter(|_| has_prefix)? + " text_pattern_ops", false));
+        }
+
         let (operator, left, right) = match &condition.kind {
             ExprKind::ScalarArrayOp { func, any: true, args, .. } if let [left, right] = &args[..] => {
                 (Operator::of_function(*func)?, left, right)
@@ -148,15 +192,19 @@ fn comparisons<'a>(scan: &'a Scan, conditions: impl Iterator<Item = &'a Expr>) -
     })
 }
 
-/// Returns `expr` as the key of an index, if it is a column of the scan or a built-in immutable function of one.
+/// Returns `expr` as the key of an index, if it is a column of the scan, a field of one, or a built-in immutable
+/// function of one.
 fn key_of(scan: &Scan, expr: &Expr) -> Option<String> {
     let column = |expr: &Expr| column_name(scan, as_column(without_relabeling(expr))?);
-    match &without_relabeling(expr).kind {
-        ExprKind::Func(call) if let ([argument], FuncForm::Call) = (&call.args[..], call.form) => {
-            // Only a built-in function has a name that any search path finds.
-            let is_builtin = pg::overrides::original_oid(call.oid) < pg::oids::FIRST_USER;
-            let key = format!("{}({})", function_name(call.oid), column(argument)?);
-            (is_builtin && tree::behaviour(expr) == (Volatility::Immutable, false)).then_some(key)
+    let is_call = matches!(&without_relabeling(expr).kind, ExprKind::Func(call) if call.form == FuncForm::Call);
+    match builtin_call(expr) {
+        Some((name, [argument])) if is_call && tree::behaviour(expr) == (Volatility::Immutable, false) => {
+            Some(format!("{name}({})", column(argument)?))
+        }
+        Some((name, [document, field]))
+            if matches!(name.as_str(), "jsonb_object_field_text" | "json_object_field_text") =>
+        {
+            Some(format!("({} ->> {})", column(document)?, literal(constant_text(field)?)))
         }
         _ => column(expr),
     }

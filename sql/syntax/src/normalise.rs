@@ -124,10 +124,35 @@ pub fn with_parameters(sql: &str) -> String {
     scanned + rest
 }
 
-/// Like [`with_parameters`], for a text that may have been cut within a literal. It ends before that literal.
+/// Like [`with_parameters`], for a text that is stored. It also replaces the literals of dollar-quoted code. The text may
+/// have been cut within a literal, and then ends before that.
 pub fn beginning_with_parameters(sql: &str) -> String {
+    without_literals(sql, 2)
+}
+
+/// Code that is nested more than `depth` times is left out.
+fn without_literals(sql: &str, depth: usize) -> String {
     let (scanned, rest) = split_with_parameters(sql);
-    scanned + if rest.is_empty() { "" } else { "…" }
+    let mut scanner = Scanner { bytes: scanned.as_bytes(), position: 0 };
+    let mut text = String::with_capacity(scanned.len());
+    let mut copied = 0;
+    loop {
+        let token = match scanner.next() {
+            Some(Some(token)) => token,
+            None if scanner.peek(0) == b'?' => {
+                scanner.position += 1;
+                continue;
+            }
+            _ => break,
+        };
+        let quoted = scanned.get(token.start..token.end).and_then(|word| word.strip_prefix('$')?.split_once('$'));
+        if let Some((tag, code)) = quoted.and_then(|(tag, rest)| Some((tag, rest.strip_suffix(&format!("${tag}$"))?))) {
+            let code = if depth > 0 { without_literals(code, depth - 1) } else { "…".to_owned() };
+            text.extend([&scanned[copied..token.start], &format!("${tag}${code}${tag}$")]);
+            copied = token.end;
+        }
+    }
+    text + &scanned[copied..] + if rest.is_empty() { "" } else { "…" }
 }
 
 /// Returns the text with parameters up to the first token that cannot be scanned, and the rest as it is.
@@ -572,6 +597,7 @@ mod tests {
         assert_ne!(id("c -2"), id("c 2"));
         assert_ne!(id("-c"), id("c"));
         assert_eq!(with_parameters("SELECT $1, E'secret', 2"), "SELECT $1, $2, $3");
+        assert_eq!(beginning_with_parameters("DO $a$ BEGIN p := 'secret'; END $a$"), "DO $a$ BEGIN p := $1; END $a$");
         for cut in ["'secr", "E'secr", "$x$secr"] {
             assert_eq!(beginning_with_parameters(&format!("SELECT 1, {cut}")), "SELECT $1, …");
         }

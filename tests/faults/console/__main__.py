@@ -51,6 +51,8 @@ def main():
             FaultyDiskCluster(pathlib.Path(folder) / "flaredb", pinned=False) as cluster,
         ):
             with connect(cluster, 0) as session:
+                rules = "host all watcher all scram-sha-256\nhost all all all trust"
+                session.execute(f"ALTER SYSTEM SET hba = '{rules}'")
                 session.execute(f"CREATE USER watcher SUPERUSER PASSWORD '{PASSWORD}'")
             PARTS[name](cluster, checks, options)
     checks.end()

@@ -156,7 +156,9 @@ impl Scan {
             }
 
             let fetched = match self.prefetched_page.take() {
-                Some(prefetch) => prefetch.output().await.ok_or_else(|| Error::Unavailable("this node is stopping".into()))??,
+                Some(prefetch) => {
+                    prefetch.output().await.ok_or_else(|| Error::Unavailable("this node is stopping".into()))??
+                }
                 None => {
                     let Some(rest) = self.remaining_range.take() else { return Ok(None) };
                     let read_ts = self.snapshot.get_or_fetch(&self.client).await?;

@@ -126,7 +126,9 @@ impl Txn {
         let txn = self.clone();
         let (task, page) = waits::read_ahead(async move { txn.scan_spans(&[span], options).await }.boxed());
         self.inner.client.inner.spawner.spawn_bulk(task);
-        page.output().map(|page| page.unwrap_or_else(|| Err(Error::Unavailable("this node is stopping".into())))).boxed()
+        page.output()
+            .map(|page| page.unwrap_or_else(|| Err(Error::Unavailable("this node is stopping".into()))))
+            .boxed()
     }
 
     /// Merges the transaction's buffered writes into a page of rows from a store. In a serializable transaction, also

@@ -144,6 +144,29 @@ pub fn key_operand(expr: &Df) -> &Df {
     }
 }
 
+/// Writes a call for EXPLAIN; `None` unless `function` is one of these. Functions that only encode a value are left out.
+pub fn call_text(function: &ScalarUDF, arguments: &[String]) -> Option<String> {
+    let function = function.inner().downcast_ref::<PgFunction>()?;
+    Some(match &function.kernel {
+        Kernel::Interpret(interpreter) => interpreter.explain(arguments)?,
+        Kernel::Distance(_) => format!("{}({})", function.name, arguments.join(", ")),
+        Kernel::JsonbField(key) => {
+            let operator = if function.result_type.pg_type == PgType::Text { "->>" } else { "->" };
+            format!("({} {operator} {}::text)", arguments.first()?, analyzer::deparse::literal(key))
+        }
+        Kernel::Pack(_) => format!("ROW({})", arguments.join(", ")),
+        Kernel::Unpack(_, at) => format!("({}).f{}", arguments.first()?, at + 1),
+        Kernel::Same if function.name == "InitPlan" => "(InitPlan)".to_owned(),
+        _ => arguments.first()?.clone(),
+    })
+}
+
+/// Returns whether `function` turns a value into a key that EXPLAIN cannot turn back.
+pub fn is_key_encoder(function: &ScalarUDF) -> bool {
+    let kernel = function.inner().downcast_ref::<PgFunction>().map(|function| &function.kernel);
+    matches!(kernel, Some(Kernel::Key | Kernel::NullSafe | Kernel::FloatKey))
+}
+
 /// Returns the time that one row takes in the parts of `expr` that are computed value by value, in microseconds.
 pub fn row_cost(expr: &Df) -> f64 {
     /// The cost of one call of the interpreter or of a key encoder.

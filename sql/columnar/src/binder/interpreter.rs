@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use analyzer::deparse::Deparser;
 use arrow::array::ArrayRef;
 use catalog::{
     error::SqlResult,
@@ -49,6 +50,13 @@ impl Interpreter {
         session_snapshot: Arc<SessionSnapshot>,
     ) -> Self {
         Interpreter { text: format!("{tree:?}"), scalar: Scalar::new(tree), memo, catalog, session_snapshot }
+    }
+
+    /// Writes the expression for EXPLAIN, with these texts for its arguments.
+    pub fn explain(&self, arguments: &[String]) -> Option<String> {
+        let deparser = Deparser::display(&self.catalog, &self.session_snapshot, false).on_one_line();
+        let argument = |expr: &Expr| arguments.get(eval::as_column(expr)?.index()).cloned();
+        deparser.plan_expression(&pg::written_form(self.scalar.expr()), &argument).ok()
     }
 
     /// Evaluates the expression for `rows` rows, and returns a column of type `result`.

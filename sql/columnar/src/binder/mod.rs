@@ -44,7 +44,7 @@ use pg::{
 use planner::plan::ColumnarBlock;
 
 use self::encoding::BoundExpr;
-pub use self::function::{key_operand, may_fail, placeholder, row_cost, with_lease};
+pub use self::function::{call_text, is_key_encoder, key_operand, may_fail, placeholder, row_cost, with_lease};
 use crate::failure::from_datafusion;
 
 /// A query block translated to a DataFusion logical plan by [`bind`].

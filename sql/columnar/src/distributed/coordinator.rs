@@ -458,10 +458,7 @@ impl WorkerChannel for GatewayChannel {
             for metric in metrics.filter(|metric| metric.value().name() == ROWS_READ) {
                 let table = metric.labels().iter().find(|label| label.name() == TABLE_LABEL);
                 let rows = metric.value().as_usize() as u64;
-                match table.and_then(|label| reader.scan_counter(label.value().parse().ok()?)) {
-                    Some(mut counter) => counter.rows = rows,
-                    None => reader.counters().count_rows_read(rows),
-                }
+                crate::scan::exec::count_rows(&reader, table.and_then(|label| label.value().parse().ok()), rows);
             }
         };
 

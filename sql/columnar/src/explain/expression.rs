@@ -22,14 +22,13 @@ use datafusion::{
     },
 };
 
+use crate::binder;
+
 /// A longer text of a computed column is not repeated where it is used. Each use may double it.
 const MAX_DEFINITION_BYTES: usize = 400;
 /// The engine's functions that stand for operators.
 const OPERATORS: [(&str, &str); 6] =
     [("pg_add", "+"), ("pg_sub", "-"), ("pg_mul", "*"), ("pg_div", "/"), ("numeric_div", "/"), ("pg_mod", "%")];
-/// The engine's functions that only change how their argument is encoded.
-const ENCODINGS: [&str; 8] =
-    ["convert", "decimal", "exact_float_key", "float", "float_key", "key", "null_safe", "only_row"];
 
 /// The texts of a plan's columns, by their names.
 #[derive(Default)]
@@ -56,7 +55,15 @@ impl ExprWriter {
             return self.case(case);
         }
 
-        let operands = Vec::from_iter(expr.children().into_iter().map(|operand| self.expr(operand)));
+        // A constant that is compared with a key has been turned into a key too.
+        let is_key = |operand: &Arc<dyn PhysicalExpr>| {
+            operand.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| binder::is_key_encoder(call.fun()))
+        };
+        let compares_keys = !expr.is::<ScalarFunctionExpr>() && expr.children().into_iter().any(is_key);
+        let text = |operand: &Arc<dyn PhysicalExpr>| {
+            if compares_keys && operand.is::<Literal>() { "?".to_owned() } else { self.expr(operand) }
+        };
+        let operands = Vec::from_iter(expr.children().into_iter().map(text));
         match &operands[..] {
             [left, right] if let Some(binary) = expr.downcast_ref::<BinaryExpr>() => match binary.op() {
                 Operator::NotEq => format!("({left} <> {right})"),
@@ -69,7 +76,7 @@ impl ExprWriter {
             [left, items @ ..] if let Some(list) = expr.downcast_ref::<InListExpr>() => {
                 format!("({left} {} (ARRAY[{}]))", if list.negated() { "<> ALL" } else { "= ANY" }, items.join(", "))
             }
-            _ if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() => call_text(call.name(), &operands),
+            _ if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() => call_text(call, &operands),
             [operand] if expr.is::<NotExpr>() => format!("(NOT {operand})"),
             [operand] if expr.is::<IsNullExpr>() => format!("({operand} IS NULL)"),
             [operand] if expr.is::<IsNotNullExpr>() => format!("({operand} IS NOT NULL)"),
@@ -81,6 +88,15 @@ impl ExprWriter {
 
     fn case(&self, case: &CaseExpr) -> String {
         let operand = case.expr().map(|operand| self.expr(operand));
+        // This is how `optimizer::short_circuit` writes AND and OR.
+        if let (Some(left), [_, (_, right)]) = (&operand, case.when_then_expr())
+            && let Some(after_null) = case.else_expr().and_then(|value| value.downcast_ref::<BinaryExpr>())
+            && after_null.op().is_logic_operator()
+            && after_null.left().eq(right)
+        {
+            return format!("({left} {} {})", after_null.op(), self.expr(right));
+        }
+
         let branch = |(condition, value): &(_, _)| format!("WHEN {} THEN {}", self.expr(condition), self.expr(value));
         let otherwise = case.else_expr().map(|value| format!("ELSE {}", self.expr(value)));
         let parts = operand.into_iter().chain(case.when_then_expr().iter().map(branch)).chain(otherwise);
@@ -101,14 +117,21 @@ impl ExprWriter {
     }
 }
 
-fn call_text(name: &str, arguments: &[String]) -> String {
+fn call_text(call: &ScalarFunctionExpr, arguments: &[String]) -> String {
+    let name = call.name();
     match arguments {
+        [sum, count]
+            if name == "numeric_div"
+                && let Some(summed) = sum.strip_prefix("sum(")
+                && count.strip_prefix("count(") == Some(summed) =>
+        {
+            format!("avg({summed}")
+        }
         [left, right] if let Some((_, operator)) = OPERATORS.iter().find(|(function, _)| *function == name) => {
             format!("({left} {operator} {right})")
         }
-        [argument, ..] if ENCODINGS.contains(&name) => argument.clone(),
-        _ if name == "InitPlan" => "(InitPlan)".to_owned(),
-        _ => format!("{name}({})", arguments.join(", ")),
+        [argument] if name == "summand" => argument.clone(),
+        _ => binder::call_text(call.fun(), arguments).unwrap_or_else(|| format!("{name}({})", arguments.join(", "))),
     }
 }
 

@@ -15,7 +15,10 @@ use datafusion::{
         aggregates::{AggregateExec, AggregateMode},
         empty::EmptyExec,
         filter::FilterExec,
-        joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec, PartitionMode, SortMergeJoinExec, utils::{JoinFilter, JoinOnRef}},
+        joins::{
+            CrossJoinExec, HashJoinExec, NestedLoopJoinExec, PartitionMode, SortMergeJoinExec,
+            utils::{JoinFilter, JoinOnRef},
+        },
         limit::GlobalLimitExec,
         metrics::MetricsSet,
         projection::ProjectionExec,
@@ -64,6 +67,11 @@ fn sum(metrics: &MetricsSet, name: &str) -> Option<usize> {
     values.map(|metric| metric.value().as_usize()).reduce(|sum, value| sum + value)
 }
 
+fn add_spills(operator: &mut ColumnarOperator, metrics: &MetricsSet) {
+    operator.spilled_files += metrics.spill_count().unwrap_or(0);
+    operator.spilled_bytes += metrics.spilled_bytes().unwrap_or(0);
+}
+
 struct Describer {
     has_run: bool,
     writer: ExprWriter,
@@ -105,7 +113,8 @@ impl Describer {
         operator.estimated_rows = estimates.of(node).or(operator.estimated_rows);
         operator.rows = metrics.output_rows().or(operator.rows);
         operator.time += metrics.elapsed_compute().map_or(Duration::ZERO, |nanos| Duration::from_nanos(nanos as u64));
-        operator.spilled_bytes += metrics.spilled_bytes().unwrap_or(0);
+        operator.hash_table_bytes += sum(&metrics, "build_mem_used").unwrap_or(0);
+        add_spills(&mut operator, &metrics);
         operator
     }
 
@@ -115,7 +124,7 @@ impl Describer {
             self.writer.define(&column.alias, self.writer.expr(&column.expr));
         }
         input.rows = input.rows.or(metrics.output_rows());
-        input.spilled_bytes += metrics.spilled_bytes().unwrap_or(0);
+        add_spills(&mut input, metrics);
         input
     }
 
@@ -156,7 +165,7 @@ impl Describer {
             let mut properties = vec![
                 ("Workers Planned", stage.task_count().into()),
                 ("Stage", stage.num().into()),
-                ("Exchange", node.name().trim_end_matches("Exec").into()),
+                ("Exchange", exchange_name(node.name()).into()),
                 ("Nodes", Property::List(step.nodes.iter().take(stage.task_count()).cloned().collect())),
             ];
             properties
@@ -222,21 +231,27 @@ impl Describer {
     }
 
     fn join(&self, node: &Plan) -> Option<ColumnarOperator> {
-        let join = |method, join_type: JoinType, filter: Option<&JoinFilter>, condition: Option<(&'static str, Property)>| {
-            let filter = filter.map(|filter| self.writer.expr(filter.expression()));
-            let filter = ("Join Filter", Property::all_of(Vec::from_iter(filter)));
-            ColumnarOperator {
-                kind: OperatorKind::Join { method, join_type: swapped(join_type) },
-                properties: condition.into_iter().chain([filter]).collect(),
-                ..ColumnarOperator::default()
-            }
-        };
+        let join =
+            |method, join_type: JoinType, filter: Option<&JoinFilter>, condition: Option<(&'static str, Property)>| {
+                let filter = filter.map(|filter| self.writer.expr(filter.expression()));
+                let filter = ("Join Filter", Property::all_of(Vec::from_iter(filter)));
+                ColumnarOperator {
+                    kind: OperatorKind::Join { method, join_type: swapped(join_type) },
+                    properties: condition.into_iter().chain([filter]).collect(),
+                    ..ColumnarOperator::default()
+                }
+            };
 
         if let Some(hash) = node.downcast_ref::<HashJoinExec>() {
             let condition = ("Hash Cond", self.equalities(hash.on(), hash.null_equality()));
             let mut operator = join("Hash Join", *hash.join_type(), hash.filter(), Some(condition));
-            let flags = [("Partitioned", *hash.partition_mode() == PartitionMode::Partitioned), ("Null-Aware", hash.null_aware)];
-            operator.properties.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, Property::Bool(true))));
+            let flags = [
+                ("Partitioned", *hash.partition_mode() == PartitionMode::Partitioned),
+                ("Null-Aware", hash.null_aware),
+            ];
+            operator
+                .properties
+                .extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, Property::Bool(true))));
             return Some(operator);
         }
         if let Some(merge) = node.downcast_ref::<SortMergeJoinExec>() {
@@ -253,6 +268,14 @@ impl Describer {
         let equals = if nulls == NullEquality::NullEqualsNull { "IS NOT DISTINCT FROM" } else { "=" };
         let texts = keys.iter().map(|(inner, outer)| [outer, inner].map(|side| self.writer.expr(side)));
         Property::all_of(texts.map(|[outer, inner]| format!("({outer} {equals} {inner})")).collect())
+    }
+}
+
+fn exchange_name(operator: &str) -> &'static str {
+    match operator {
+        "NetworkShuffleExec" => "by hash",
+        "NetworkBroadcastExec" => "to all nodes",
+        _ => "to one node",
     }
 }
 

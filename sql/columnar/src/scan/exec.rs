@@ -244,7 +244,6 @@ impl ExecutionPlan for RegionScan {
         let labelled = table.iter().fold(metric(), |metric, oid| metric.with_new_label(TABLE_LABEL, oid.to_string()));
         let rows_read = labelled.counter(ROWS_READ, partition);
         let rows = metric().output_rows(partition);
-        let mut counter = self.origin.as_ref().zip(table).and_then(|(origin, oid)| origin.reader.scan_counter(oid));
 
         let reader = Arc::new(PartitionReader::new(self)?);
         let pages = match self.points() {
@@ -262,10 +261,9 @@ impl ExecutionPlan for RegionScan {
             check()?;
             let (chunk, row_count, number) = page?;
             rows_read.add(row_count);
-            match (&mut counter, &reader.scan.origin) {
-                (Some(counter), _) => counter.rows += row_count as u64,
-                (None, Some(origin)) => origin.reader.counters().count_rows_read(row_count as u64),
-                (None, None) => {}
+            // At once, because this stream may be dropped after its statement has ended.
+            if let Some(origin) = &reader.scan.origin {
+                count_rows(&origin.reader, table, row_count as u64);
             }
             Arc::clone(&reader).batches(&chunk, number).map(stream::iter)
         });
@@ -277,6 +275,14 @@ impl ExecutionPlan for RegionScan {
         });
         let batches = batches.try_flatten().inspect_ok(move |batch| rows.add(batch.num_rows())).boxed();
         Ok(Box::pin(cooperative(RecordBatchStreamAdapter::new(self.schema(), batches))))
+    }
+}
+
+/// Counts `rows` as read by the session of `reader`, and by a full scan of `counted_table`.
+pub(crate) fn count_rows(reader: &Reader, counted_table: Option<u32>, rows: u64) {
+    match counted_table.and_then(|oid| reader.scan_counter(oid)) {
+        Some(mut counter) => counter.rows = rows,
+        None => reader.counters().count_rows_read(rows),
     }
 }
 

@@ -1,13 +1,9 @@
 //! The findings about indexes.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use catalog::{CatalogSnapshot, Table, error::SqlResult};
 use kv::Client;
-use pg::quoted;
 use table::{
     counters::{Counter, Totals, WastefulScan},
     statistics,
@@ -25,11 +21,10 @@ const MIN_WATCH: Duration = Duration::from_secs(60);
 /// An index that statements have lacked.
 struct Lack<'a> {
     table: &'a Table,
-    keys: Vec<String>,
-    /// The sums over the runs. For a foreign key, only `calls` is known.
+    /// The keys of the index, and the sums over the runs.
     runs: Scans,
-    /// A statement that has scanned the table, or the table whose deletions have.
-    cause: Result<Statement, &'a Table>,
+    /// A statement that has scanned the table.
+    statement: &'a Statement,
     seen_us: u64,
 }
 
@@ -62,40 +57,12 @@ fn lacks<'a>(evidence: &'a Evidence, catalog: &'a CatalogSnapshot) -> Vec<Lack<'
             if let Some(statement) = record.statement(scans.statement).filter(|of| of.database == catalog.database_id())
                 && let Some(table) = catalog.by_id(scans.table).filter(|table| table.version == scans.table_version)
             {
-                let keys = scans.keys.clone();
-                let cause = Ok(statement.clone());
-                let first = Lack { table, keys: keys.clone(), runs: Scans::default(), cause, seen_us: record.end_us };
-                let runs = &mut lacks.entry((table.id, keys)).or_insert(first).runs;
+                let runs = Scans { calls: 0, rows_read: 0, rows_kept: 0, ..scans.clone() };
+                let first = Lack { table, runs, statement, seen_us: record.end_us };
+                let runs = &mut lacks.entry((table.id, scans.keys.clone())).or_insert(first).runs;
                 runs.calls += scans.calls;
                 runs.rows_read += scans.rows_read;
                 runs.rows_kept += scans.rows_kept;
-            }
-        }
-    }
-
-    // The removal of a parent reads the whole child table, unless an index begins with a column of the foreign key.
-    for (parent, writes) in evidence.writes(catalog, WINDOW) {
-        // One statement may have deleted all the rows of a record.
-        if writes.iter().filter(|(_, writes)| writes.deleted > 0).count() < 3 {
-            continue;
-        }
-        let runs = Scans { calls: writes.iter().map(|(_, writes)| writes.deleted).sum(), ..Scans::default() };
-        for table in parent.family.referrers.iter().filter_map(|oid| catalog.by_id(*oid)) {
-            let first_columns =
-                table.indexes.iter().filter_map(|index| index.positions().next()).chain(table.key.first().copied());
-            let first_columns = BTreeSet::from_iter(first_columns);
-            for key in table.foreign_keys.iter().filter(|key| key.parent == parent.id && key.enforced) {
-                if !key.columns.iter().any(|at| first_columns.contains(at)) {
-                    let keys = Vec::from_iter(key.columns.iter().map(|at| quoted(&table.columns[*at].name)));
-                    let lack = Lack {
-                        table,
-                        keys: keys.clone(),
-                        runs: runs.clone(),
-                        cause: Err(parent),
-                        seen_us: writes[0].0.end_us,
-                    };
-                    lacks.entry((table.id, keys)).or_insert(lack);
-                }
             }
         }
     }
@@ -104,32 +71,25 @@ fn lacks<'a>(evidence: &'a Evidence, catalog: &'a CatalogSnapshot) -> Vec<Lack<'
 
 /// `table_rows` are those of the table's last analysis. A query's other tables may have had the rows that it has read.
 fn missing_index(lack: &Lack<'_>, table_rows: u64) -> Option<Finding> {
-    let Lack { table, keys, runs: Scans { calls, rows_read, rows_kept, .. }, cause, seen_us } = lack;
+    let Lack { table, runs: Scans { keys, is_inverted, calls, rows_read, rows_kept, .. }, statement, seen_us } = lack;
     if !WastefulScan::is_wasteful(table_rows, rows_kept / calls) {
         return None;
     }
 
     let keys = keys.join(", ");
-    let evidence = match cause {
-        Ok(_) => format!(
-            "{} runs read {} rows each, and needed about {} of this table.",
-            count(*calls),
-            count(rows_read / calls),
-            count(rows_kept / calls)
-        ),
-        Err(parent) => format!(
-            "{} rows of {} were deleted. For its foreign key, each such statement reads the {} rows of this table.",
-            count(*calls),
-            parent.shown_name(),
-            count(table_rows)
-        ),
-    };
+    let method = if *is_inverted { "USING gin " } else { "" };
+    let evidence = format!(
+        "{} runs read {} rows each, and needed about {} of this table.",
+        count(*calls),
+        count(rows_read / calls),
+        count(rows_kept / calls)
+    );
     Some(Finding {
-        statement: cause.clone().ok(),
+        statement: Some((*statement).clone()),
         summary: format!("{} lacks an index on ({keys})", table.shown_name()),
         evidence,
         advice: "The index is built while writes go on.".to_owned(),
-        remedy: format!("CREATE INDEX CONCURRENTLY ON {} ({keys});", qualified(table, &table.name)),
+        remedy: format!("CREATE INDEX CONCURRENTLY ON {} {method}({keys});", qualified(table, &table.name)),
         ..Finding::new(Kind::MissingIndex, Some(table), *seen_us)
     })
 }
@@ -158,7 +118,7 @@ fn unused_indexes(
             findings.push(Finding {
                 summary: format!("The index {name} of {} is written but never read", table.shown_name()),
                 evidence: format!(
-                    "{} rows of the table were written in the last {} s. No statement has read the index in the {} minutes for which all nodes have counted.",
+                    "{} rows of the table were written in the last {} s. No node has counted a read of the index, and all have counted for {} min.",
                     count(rows),
                     writing.as_secs(),
                     count(watched.as_secs() / 60)

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use catalog::CatalogSnapshot;
+use catalog::{CatalogSnapshot, store::prepared::PREPARED_PID};
 use kv::waits::WaitEvent;
 use pg::quoted;
 use table::codec::key_text::HIDDEN;
@@ -13,6 +13,7 @@ use table::codec::key_text::HIDDEN;
 use super::{Evidence, Finding, Kind, qualified};
 use crate::{
     events::{locked_object, locked_table},
+    lock_waits::PREPARE,
     record::{Record, Sample, Statement},
 };
 
@@ -114,18 +115,27 @@ fn blocking_transaction(catalog: &CatalogSnapshot, waits: &Waits<'_>) -> Option<
     let name = table.map_or("a table".to_owned(), |table| table.shown_name());
     let lock =
         if sample.event() == WaitEvent::Relation { format!("the lock on {name}") } else { format!("a row of {name}") };
+    let waited =
+        format!("Sessions waited {:.0} s in all for it, over {} s.", waits.seconds(), waits.duration().as_secs());
+    let finding =
+        Finding { statement: Some(statement.clone()), ..Finding::new(Kind::BlockingTransaction, table, seen_us) };
+    let text = &record.statement(blocker.statement)?.text;
+    if blocker.pid == PREPARED_PID {
+        let gid = text.strip_prefix(PREPARE)?;
+        return Some(Finding {
+            summary: format!("The prepared transaction {gid} blocks others at {lock}"),
+            evidence: waited,
+            advice: "Ask its coordinator first. If that has committed it elsewhere, use COMMIT PREPARED.".to_owned(),
+            remedy: format!("ROLLBACK PREPARED {gid};"),
+            ..finding
+        });
+    }
+
     let (state, tense) =
         if blocker.is_idle { ("is idle in its transaction", "was") } else { ("runs a long transaction", "is") };
-
     Some(Finding {
-        statement: Some(statement.clone()),
         summary: format!("Session {} {state}, and blocks others at {lock}", blocker.pid),
-        evidence: format!(
-            "Sessions waited {:.0} s in all for it, over {} s. Its latest statement {tense}: {}",
-            waits.seconds(),
-            waits.duration().as_secs(),
-            record.statement(blocker.statement)?.text
-        ),
+        evidence: format!("{waited} Its latest statement {tense}: {text}"),
         advice: "Have its application commit sooner, or set idle_in_transaction_session_timeout. \
                  This rolls the transaction back, if it is still open."
             .to_owned(),
@@ -134,6 +144,6 @@ fn blocking_transaction(catalog: &CatalogSnapshot, waits: &Waits<'_>) -> Option<
             blocker.pid,
             blocker.transaction_started_us / 1_000_000 + 1
         ),
-        ..Finding::new(Kind::BlockingTransaction, table, seen_us)
+        ..finding
     })
 }

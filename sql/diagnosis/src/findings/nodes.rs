@@ -12,6 +12,8 @@ use crate::{
 
 /// A node's state counts if its two last records have ended within this time, and both show it.
 const RECENT: Duration = Duration::from_secs(45);
+/// One pause of this length is a finding.
+const LONG_PAUSE: Duration = Duration::from_secs(5);
 /// A ping between two nodes with the same labels is slow from this time on.
 const SLOW_PING: Duration = Duration::from_millis(20);
 /// Statements are throttled if this many sessions of a node wait for admission on average.
@@ -31,6 +33,11 @@ pub(super) fn findings(evidence: &Evidence) -> Vec<Finding> {
     let rules = [starved, saturated, slow_disk, throttled];
     let mut findings =
         Vec::from_iter(latest.iter().flat_map(|latest| rules.into_iter().filter_map(|rule| rule(*latest))));
+
+    let is_starved =
+        |store: &u64| findings.iter().any(|finding| (finding.kind, finding.store) == (Kind::StarvedNode, Some(*store)));
+    let pauses = by_store.iter().filter(|(store, _)| !is_starved(store)).filter_map(|(_, records)| paused(records));
+    findings.extend(Vec::from_iter(pauses));
 
     // A node without a core answers late too.
     let is_explained = |store: u64| {
@@ -87,6 +94,17 @@ fn starved(latest: Latest<'_>) -> Option<Finding> {
             "Stop the other programs on its machine, or raise its container's limit. Otherwise drain the store into a spare one."
                 .to_owned(),
         ..of_store(Kind::StarvedNode, *store, record)
+    })
+}
+
+fn paused(records: &[&Record]) -> Option<Finding> {
+    let record = records.iter().find(|record| Duration::from_micros(record.machine.longest_pause_us) >= LONG_PAUSE)?;
+    Some(Finding {
+        summary: format!("Store {} stood still for {:.0} s", record.store_id, seconds(record.machine.longest_pause_us)),
+        evidence: "A timer of its process was that late. Its sessions waited meanwhile, and its regions elected other leaders."
+            .to_owned(),
+        advice: "Look for swapping, a frozen container, or a virtual machine that was paused or moved.".to_owned(),
+        ..of_store(Kind::StarvedNode, record.store_id, record)
     })
 }
 

@@ -45,6 +45,7 @@ fn a_state_of_a_node_must_last_and_be_recent() {
     assert_eq!(of(&[&starved, &starved]), [(Kind::StarvedNode, 1)], "its disk only seems slow");
     assert_eq!(of(&[&slow, &slow, &starved]), [(Kind::SlowDisk, 1)]);
     assert_eq!(of(&[&starved]), []);
+    assert_eq!(of(&[&Machine { longest_pause_us: 13 * SECOND, ..Machine::default() }]), [(Kind::StarvedNode, 1)]);
     assert_eq!(of(&[&Machine::default(), &starved, &starved]), []);
 
     let later = Evidence { now_us: 1100 * SECOND, ..evidence(["a"; 3], &[starved.clone(), starved]) };

@@ -9,7 +9,8 @@ use super::{
     tree::{TreeBuilder, hash_node},
 };
 use crate::plan::{
-    Access, ColumnarOperator, ColumnarScan, Estimate, Instrumentation, Node, NodeKind, OperatorKind, Scalar, Scan,
+    Access, ColumnarOperator, ColumnarScan, Estimate, HashTableSize, Instrumentation, Node, NodeKind, OperatorKind,
+    Scalar, Scan,
 };
 
 /// The title of the node that stands for the engine.
@@ -72,7 +73,8 @@ impl TreeBuilder<'_> {
                     index_scan_node("Index Scan", primary_index_name(table), false)
                 };
                 let written = self.written_conditions(table.id, alias, key_conditions.len());
-                let (index_conditions, filter) = written.filter(|_| !operator.filter.is_empty()).unzip();
+                let (index_conditions, filter) = written.unzip();
+                let filter = filter.filter(|_| !operator.filter.is_empty());
                 let index_conditions = index_conditions.unwrap_or_else(|| Property::all_of(key_conditions.clone()));
                 (
                     self.on_relation(node, &table.schema, &table.name, alias)
@@ -97,7 +99,9 @@ impl TreeBuilder<'_> {
             let input = self.columnar_operator(input);
             explain_node.children.push(match (&operator.kind, at) {
                 (OperatorKind::Plain("Append"), _) => ("Member", input),
-                (OperatorKind::Join { method: "Hash Join", .. }, 1) => ("Inner", hash_node(input, None)),
+                (OperatorKind::Join { method: "Hash Join", .. }, 1) => {
+                    ("Inner", hash_node(input, hash_table_size(operator)))
+                }
                 (_, 0) => ("Outer", input),
                 _ => ("Inner", input),
             });
@@ -116,7 +120,11 @@ impl TreeBuilder<'_> {
         let Access::Index(read) = &scan.access else { return None };
 
         let is_foreign = |part: &Expr| as_column(part).filter(|id| scan.columns.iter().all(|(own, _)| own != id));
-        let is_own = |condition: &&Expr| condition.find(0, &mut |part, _| is_foreign(part)).is_none();
+        // The engine makes a join of a subquery that runs for each row.
+        let is_joined = |part: &Expr| matches!(part.kind, pg::tree::ExprKind::SubColumn(id) if self.writer.subplan_kind(id) == "SubPlan");
+        let is_own = |condition: &&Expr| {
+            condition.find(0, &mut |part, _| (is_foreign(part).is_some() || is_joined(part)).then_some(())).is_none()
+        };
         let mut bounds = Vec::from_iter(read.bounds.conditions.iter().filter(is_own));
         let mut filter = Vec::from_iter(scan.filter.iter().map(Scalar::expr).filter(is_own));
         match (bound_count > 0, read.bounds.index.is_none() && bounds.len() == bound_count) {
@@ -130,6 +138,15 @@ impl TreeBuilder<'_> {
         let shown = |conditions: Vec<&Expr>| self.writer.conjunction(conditions, Some(alias));
         (!bounds.is_empty() || !filter.is_empty()).then(|| (shown(bounds), shown(filter)))
     }
+}
+
+/// Returns the size of the table of a hash join that has run. Each of its batches has spilled a file for each input.
+fn hash_table_size(join: &ColumnarOperator) -> Option<HashTableSize> {
+    Some(HashTableSize {
+        buckets: (join.inputs.get(1)?.rows? as u64).next_power_of_two(),
+        batches: (join.spilled_files as u64 / 2).max(1),
+        bytes: join.hash_table_bytes as u64,
+    })
 }
 
 /// The cost and the time of a block count in its `Custom Scan`. An operator has only its own time.

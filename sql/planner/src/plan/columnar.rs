@@ -222,6 +222,10 @@ pub struct ColumnarOperator {
     pub time: Duration,
     /// The bytes that it has written to temporary files.
     pub spilled_bytes: usize,
+    /// The number of those files.
+    pub spilled_files: usize,
+    /// The memory of a hash join's table; 0 if that is not known.
+    pub hash_table_bytes: usize,
     /// A scan's requests to the stores.
     pub trips: Option<kv::RoundTrips>,
     /// The operator's inputs.

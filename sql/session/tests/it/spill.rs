@@ -105,7 +105,13 @@ async fn the_columnar_engine_checks_its_files() {
     };
     let mut session = open(intact.clone()).await;
     let plan = rows(&mut session, &format!("EXPLAIN ANALYZE {SORT}")).await.unwrap().concat().join("\n");
-    assert!(plan.contains("(Columnar)") && plan.contains("Spilled to Disk") && !plan.contains("Row Plan") && intact.written_bytes() > 0, "{plan}");
+    assert!(
+        plan.contains("(Columnar)")
+            && plan.contains("Spilled to Disk")
+            && !plan.contains("Row Plan")
+            && intact.written_bytes() > 0,
+        "{plan}"
+    );
     assert_eq!(rows(&mut session, SORT).await.unwrap(), [["1"]]);
 
     let mut session = open(SpillSpace::with_damage(4 * MEMORY_BYTES, DAMAGES[0])).await;

@@ -96,6 +96,8 @@ pub struct IndexCandidate {
     pub table_version: u64,
     /// Its keys, as CREATE INDEX takes them.
     pub keys: Vec<String>,
+    /// Whether it is a GIN index.
+    pub is_inverted: bool,
 }
 
 /// A scan that has read many rows for few, and the index that would find those.

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     codec::{KeyForm, Pointers},
     constraint::{ConstraintEnforcer, Event},
+    counters::{IndexCandidate, SessionCounters, WastefulScan},
     read::{
         bounds::prefix_end,
         long_values::{BATCH_BYTES, Detoaster, column_flags},
@@ -91,6 +92,32 @@ pub(super) struct ChildScan<'a> {
     /// The key-value pairs (rows or index entries) that the last scan request returned and that are not yet consumed.
     pairs: VecDeque<(Bytes, Bytes)>,
     batch_rows: usize,
+    review: ScanReview,
+}
+
+/// Counts the rows of a [`ChildScan`]. When it is dropped, it reports a scan that an index would have shortened.
+struct ScanReview {
+    counters: Arc<SessionCounters>,
+    /// The table and the columns of the foreign key, unless an index begins with those.
+    unindexed: Option<(Table, Vec<usize>)>,
+    rows_read: u64,
+    /// The number of parents' keys, and of the children that were found.
+    rows_kept: u64,
+}
+
+impl Drop for ScanReview {
+    fn drop(&mut self) {
+        let ScanReview { rows_read, rows_kept, .. } = *self;
+        self.counters.count_rows_read(rows_read);
+        self.counters.claim_rows(rows_read);
+        if let Some((table, columns)) = &self.unindexed
+            && WastefulScan::is_wasteful(rows_read, rows_kept)
+        {
+            let keys = columns.iter().map(|at| pg::quoted(&table.columns[*at].name)).collect();
+            let candidate = IndexCandidate { table: table.id, table_version: table.version, keys, is_inverted: false };
+            self.counters.record_wasteful_scan(WastefulScan { candidate, rows_read, rows_kept });
+        }
+    }
 }
 
 impl ChildScan<'_> {
@@ -112,6 +139,7 @@ impl ChildScan<'_> {
         }
 
         let count = self.pairs.len().min(std::mem::replace(&mut self.batch_rows, ROWS_AT_ONCE));
+        self.review.rows_read += count as u64;
         let pairs = self.pairs.drain(..count);
         let Some(index) = self.index.map(|at| &self.target.indexes[at]) else {
             return Ok(Some(pairs.map(|(key, value)| (key, Some(value))).unzip()));
@@ -155,6 +183,7 @@ impl ChildScan<'_> {
         for (key, value) in keys.into_iter().zip(values) {
             children.extend(self.decode_if_child(key, value).await?);
         }
+        self.review.rows_kept += children.len() as u64;
         self.size_next_batch(&children);
         Ok(Some(children))
     }
@@ -287,7 +316,14 @@ impl ConstraintEnforcer<'_> {
             }
         }
 
+        let review = ScanReview {
+            counters: Arc::clone(self.reader.counters()),
+            unindexed: (leading.len() < searchable.len()).then(|| (Arc::clone(child), searchable)),
+            rows_read: 0,
+            rows_kept: parent_keys.len() as u64,
+        };
         Ok(ChildScan {
+            review,
             lookup_keys,
             is_exact: comparison.is_index_exact() && (0..key.columns.len()).all(|place| places.contains(&place)),
             is_unpublished: self.reader.is_unpublished(child.storage_id),
