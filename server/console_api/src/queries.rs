@@ -226,26 +226,25 @@ struct Statement {
     search_path: String,
 }
 
-/// `POST /api/plan`: returns the generic plan of a statement from `flaredb.statements` or the history of waits.
+/// `POST /api/plan`: returns the generic plan of a statement from `flaredb.statements`. The history of waits would not
+/// do: it has the role of the login, and not that which has run the statement.
 ///
 /// Planning evaluates immutable functions, which the statement's author may have written. So the plan is made under the
 /// author's role, never under the viewer's. A plan can contain the results of those functions, so only the author's
 /// role and superusers may see it.
 pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewer: LoggedInUser, body: Body) -> Reply {
-    let key = StatementKey::read(&viewer, body).await?;
-    let condition = key.condition();
+    let condition = StatementKey::read(&viewer, body).await?.condition();
     let lookup = format!(
         "SELECT json_build_object('role', rolname, 'database', datname, 'query', query, 'search_path', search_path) \
          FROM flaredb.statements JOIN pg_roles r ON r.oid = role_oid JOIN pg_database d ON d.oid = database_oid \
          WHERE {condition}"
     );
     let Statement { role, database, query, search_path } =
-        match serde_json::from_str(&query_value(&console, &viewer, lookup).await?) {
-            Ok(counted) => counted,
-            Err(_) => sampled_statement(&viewer, &key)
-                .await?
-                .ok_or_else(|| ApiError::bad_request("the statement, its role or its database no longer exists"))?,
-        };
+        serde_json::from_str(&query_value(&console, &viewer, lookup).await?).map_err(|_| {
+            ApiError::bad_request(
+                "this statement has not been counted. Counting starts with CREATE EXTENSION pg_stat_statements",
+            )
+        })?;
 
     check_plannable(&query).map_err(ApiError::bad_request)?;
 
@@ -255,24 +254,6 @@ pub(super) async fn explain_statement(State(console): State<Arc<Console>>, viewe
     let lines =
         sql::run(&console, &viewer.sql_node, &author, ConsoleTask::Plan { statement: query, search_path }).await;
     json(&serde_json::json!({ "plan": lines.map_err(|error| ApiError::bad_request(error.message))? }))
-}
-
-/// Looks a statement up in the history of waits, which does not know its search path.
-async fn sampled_statement(viewer: &LoggedInUser, key: &StatementKey) -> Result<Option<Statement>, ApiError> {
-    let gateway = viewer.sql_node.gateway();
-    let wanted = (key.role_oid, key.database_oid, key.query_id.as_str());
-    let found = diagnosis::history::find_statement(gateway.client(), |statement| {
-        (statement.role, statement.database, statement.query_id.to_string().as_str()) == wanted
-    });
-    let cluster = gateway.known_catalog();
-    Ok(found.await?.and_then(|statement| {
-        Some(Statement {
-            role: cluster.roles().by_oid(statement.role)?.name.clone(),
-            database: cluster.database_by_id(statement.database)?.name.clone(),
-            query: statement.text,
-            search_path: "\"$user\", public".to_owned(),
-        })
-    }))
 }
 
 /// `POST /api/recent-plans`: returns the plans by which a statement has run, the latest first.
@@ -304,7 +285,7 @@ impl StatementKey {
 }
 
 fn check_plannable(statement: &str) -> Result<(), &'static str> {
-    if statement.len() >= CUT_TEXT_BYTES || statement.ends_with('…') {
+    if statement.len() >= CUT_TEXT_BYTES {
         return Err("only the beginning of this statement's text was kept");
     }
 

@@ -117,6 +117,6 @@ fn name_database(reason: &mut String, cluster: &catalog::CatalogSnapshot) {
     let Some((before, rest)) = reason.split_once("database ") else { return };
     let (oid, after) = rest.split_at(rest.find(|next: char| !next.is_ascii_digit()).unwrap_or(rest.len()));
     if let Some(database) = oid.parse().ok().and_then(|oid| cluster.database_by_id(oid)) {
-        *reason = format!("{before}database {}{after}", database.name);
+        *reason = format!("{before}database {}{}", database.name, after.trim_start_matches(" (by oid)"));
     }
 }

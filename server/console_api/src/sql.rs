@@ -26,8 +26,6 @@ const RESULT_BYTES_MAX: usize = 8 << 20;
 const PREPARED_NAME: &str = "explained";
 /// The maximum number of parameters whose type `prepare` guesses (as integer) when the server cannot infer it.
 const GUESSED_PARAMETERS_MAX: usize = 16;
-/// `pg_type.oid` of `integer`.
-const INTEGER_OID: u32 = 23;
 
 /// The settings of every session of the console. They override the defaults of the role and of the database.
 const SETTINGS: [(&str, &str); 6] = [
@@ -154,7 +152,8 @@ async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
 /// The text cannot smuggle in a second statement, because Parse refuses that. It cannot add ANALYZE, because it comes
 /// after EXPLAIN's option list. The transaction is also read-only, and is rolled back when the session closes.
 async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String>> {
-    prepare(session, &format!("EXPLAIN (GENERIC_PLAN) {}", normalise::with_casts(statement))).await?;
+    let statement = with_guessed_types(session, normalise::with_casts(statement)).await?;
+    session.parse(PREPARED_NAME, &format!("EXPLAIN (GENERIC_PLAN) {statement}"), &[]).boxed().await?;
     query_values(session, "BEGIN READ ONLY").await?;
 
     let parameters = session.describe_statement(PREPARED_NAME).await?.param_oids.len();
@@ -163,20 +162,26 @@ async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String
     read_values(session).await
 }
 
-/// Prepares a statement recorded in `flaredb.statements`, whose constants were replaced by untyped parameters.
+/// Makes a statement of `flaredb.statements`, whose constants were replaced by untyped parameters, pass the analysis.
 ///
 /// Their types cannot always be inferred, as in `a + CASE … THEN $1 ELSE $2 END`. So after each failure, more of the
-/// trailing parameters are declared as integers. If all attempts fail, returns the first error.
-async fn prepare(session: &mut Session, text: &str) -> SqlResult<()> {
-    let Err(error) = session.parse(PREPARED_NAME, text, &[]).boxed().await else { return Ok(()) };
+/// trailing parameters are cast to integers. If all attempts fail, returns the first error.
+async fn with_guessed_types(session: &mut Session, text: String) -> SqlResult<String> {
+    let Err(error) = session.parse("", &text, &[]).boxed().await else { return Ok(text) };
 
-    let number = |rest: &str| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u8>().ok();
-    let mut types = vec![0; text.split('$').skip(1).filter_map(number).max().map_or(0, usize::from)];
-    for index in (0..types.len()).rev().take(GUESSED_PARAMETERS_MAX) {
-        types[index] = INTEGER_OID;
+    let (start, rest) = text.split_once('$').unwrap_or_default();
+    let parts =
+        rest.split('$').map(|part| part.split_at(part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len())));
+    let parts = Vec::from_iter(parts.map(|(digits, after)| (digits, digits.parse::<usize>().unwrap_or(0), after)));
+    let last = parts.iter().map(|(_, number, _)| *number).max().unwrap_or(0);
+    for first_cast in (1..=last).rev().take(GUESSED_PARAMETERS_MAX) {
+        let mut guess = start.to_owned();
+        for (digits, number, after) in &parts {
+            guess.extend(["$", digits, if *number >= first_cast { "::integer" } else { "" }, after]);
+        }
         session.sync().boxed().await?;
-        if session.parse(PREPARED_NAME, text, &types).boxed().await.is_ok() {
-            return Ok(());
+        if session.parse("", &guess, &[]).boxed().await.is_ok() {
+            return Ok(guess);
         }
     }
     Err(error)

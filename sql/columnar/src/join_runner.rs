@@ -19,7 +19,7 @@ use datafusion::{
         ExecutionPlan, ExecutionPlanProperties, PlanProperties, SpillManager,
         coop::cooperative,
         joins::{HashJoinExec, PartitionMode},
-        metrics::{ExecutionPlanMetricsSet, MetricBuilder, MetricsSet, SpillMetrics, Time},
+        metrics::{ExecutionPlanMetricsSet, Gauge, MetricBuilder, MetricsSet, SpillMetrics, Time},
         repartition::BatchPartitioner,
         stream::RecordBatchStreamAdapter,
         streaming::{PartitionStream, StreamingTableExec},
@@ -105,7 +105,9 @@ impl ExecutionPlan for JoinRunner {
                 let metrics = SpillMetrics::new(&self.metrics, partition);
                 let task = Arc::clone(&task);
                 let rows = MetricBuilder::new(&self.metrics).output_rows(partition);
-                let batches = Arc::new(PartitionJoin { join, task, metrics }).run(left.boxed(), right.boxed(), 0);
+                let table_bytes = MetricBuilder::new(&self.metrics).gauge(TABLE_BYTES, partition);
+                let batches =
+                    Arc::new(PartitionJoin { join, task, metrics, table_bytes }).run(left.boxed(), right.boxed(), 0);
                 batches.inspect_ok(move |batch| rows.add(batch.num_rows())).boxed()
             }
         };
@@ -115,11 +117,16 @@ impl ExecutionPlan for JoinRunner {
     }
 }
 
+/// The name that DataFusion gives the metric of a hash table's memory.
+pub(crate) const TABLE_BYTES: &str = "build_mem_used";
+
 /// Joins one partition of a [`JoinRunner`].
 struct PartitionJoin {
     join: HashJoinExec,
     task: Arc<TaskContext>,
     metrics: SpillMetrics,
+    /// The memory of its largest hash table.
+    table_bytes: Gauge,
 }
 
 impl PartitionJoin {
@@ -137,6 +144,7 @@ impl PartitionJoin {
                 }
             }
 
+            self.table_bytes.set_max(memory.size());
             // The join runs without a limit, because `memory` stands for its hash table.
             let memory_pool = Arc::new(UnboundedMemoryPool::default());
             let runtime = Arc::new(RuntimeEnv { memory_pool, ..RuntimeEnv::clone(&self.task.runtime_env()) });

@@ -36,20 +36,6 @@ pub async fn records(client: &Client, ends_us: Range<u64>) -> SqlResult<Vec<Reco
     Ok(records)
 }
 
-/// Returns the newest statement of the history that `is_wanted`.
-pub async fn find_statement(
-    client: &Client,
-    is_wanted: impl Fn(&Statement) -> bool + Send + Sync,
-) -> SqlResult<Option<Statement>> {
-    let mut found = None;
-    wait_history::visit(client, 0..u64::MAX, |record: Record| {
-        found = record.statements.into_iter().find(&is_wanted);
-        Ok(found.is_none())
-    })
-    .await?;
-    Ok(found)
-}
-
 /// Seconds of sessions for each [`Cause`].
 pub type CauseSeconds = [f64; Cause::ALL.len()];
 

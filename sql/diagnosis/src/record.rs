@@ -240,6 +240,8 @@ impl Record {
         let is_same = |other: &Statement| (other.role, other.database, other.query_id) == (role, database, query_id);
         let position = self.statements.iter().position(is_same).unwrap_or_else(|| {
             let is_full = self.statements.iter().map(|other| other.text.len()).sum::<usize>() >= TEXT_BUDGET_BYTES;
+            // The name of a prepared transaction is short, and its remedy needs all of it.
+            let is_full = is_full && !text.starts_with(crate::lock_waits::PREPARE);
             let kept = &text[..text.floor_char_boundary(MAX_TEXT_BYTES[usize::from(is_full)])];
             let text = if kept.len() < text.len() { format!("{kept}…") } else { kept.to_owned() };
             self.statements.push(Statement { role, database, query_id, text });

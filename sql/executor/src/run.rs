@@ -54,7 +54,7 @@ impl Drop for ScanReview {
     fn drop(&mut self) {
         let rows_read = self.counters.unclaimed_rows().saturating_sub(self.unclaimed_before);
         self.counters.claim_rows(rows_read);
-        if rows_read >= WastefulScan::MIN_ROWS && !std::thread::panicking() {
+        if rows_read >= WastefulScan::MIN_ROWS {
             wasteful_scans(&self.plan, rows_read).into_iter().for_each(|scan| self.counters.record_wasteful_scan(scan));
         }
     }

@@ -21,6 +21,8 @@ use crate::{
 
 /// The most keys of a suggested index.
 const MAX_KEYS: usize = 4;
+/// What follows the key that a prefix of LIKE needs under any collation.
+const PATTERN_CLASS: &str = " text_pattern_ops";
 
 /// A way to find the wanted rows of a scan.
 struct Need<'a> {
@@ -73,9 +75,9 @@ pub fn candidate(table: &TableDescriptor, keys: impl Iterator<Item = String>) ->
         .filter(|index| index.public)
         .map(|index| index.keys.iter().map(|key| key.expr.clone()).collect());
     let mut existing = plain.chain(computed).chain([table.key.iter().copied().map(name).collect()]);
-    let begins_with_keys = |index: Vec<String>| {
-        index.get(..distinct_keys.len()).is_some_and(|first| first.iter().all(|key| distinct_keys.contains(key)))
-    };
+    let is_wanted = |key: &String| distinct_keys.iter().any(|wanted| wanted.trim_end_matches(PATTERN_CLASS) == key);
+    let begins_with_keys =
+        |index: Vec<String>| index.get(..distinct_keys.len()).is_some_and(|first| first.iter().all(is_wanted));
 
     let is_missing = !table.is_temporary() && !existing.any(begins_with_keys);
     is_missing.then_some(IndexCandidate {
@@ -89,14 +91,23 @@ pub fn candidate(table: &TableDescriptor, keys: impl Iterator<Item = String>) ->
 /// Returns a GIN index for a containment or a text search in the filter of `scan`.
 fn inverted_candidate(scan: &Scan) -> Option<IndexCandidate> {
     const FUNCTIONS: [&str; 5] = ["jsonb_contains", "jsonb_exists", "arraycontains", "arrayoverlap", "ts_match_vq"];
-    let key = scan.filter.iter().find_map(|condition| {
-        let (_, [key, _]) = builtin_call(condition.expr()).filter(|(name, _)| FUNCTIONS.contains(&name.as_str()))?
-        else {
-            return None;
-        };
-        key_of(scan, key)
+    let key = scan.filter.iter().find_map(|condition| match builtin_call(condition.expr())? {
+        (name, [key, value]) if FUNCTIONS.contains(&name.as_str()) && !reads_scan(scan, value) => key_of(scan, key),
+        _ => None,
     })?;
-    Some(IndexCandidate { is_inverted: true, ..candidate(&scan.table, std::iter::once(key))? })
+
+    let table = &scan.table;
+    let mut inverted = table.expression_indexes.iter().filter(|index| index.public && index.method() == "gin");
+    let exists = inverted.any(|index| index.keys.iter().any(|other| other.expr == key));
+    let candidate =
+        IndexCandidate { table: table.id, table_version: table.version, keys: vec![key], is_inverted: true };
+    (!exists && !table.is_temporary()).then_some(candidate)
+}
+
+/// Returns whether `expr` reads a column of `scan`.
+fn reads_scan(scan: &Scan, expr: &Expr) -> bool {
+    let is_own = |part: &Expr| as_column(part).filter(|id| scan.columns.iter().any(|(own, _)| own == id));
+    expr.find(0, &mut |part, _| is_own(part)).is_some()
 }
 
 /// Returns the name and the arguments of a built-in function. Only such a name is found by any search path.
@@ -120,13 +131,14 @@ fn needs_of(node: &Node) -> Vec<Need<'_>> {
             vec![Need { scan, further_keys, wanted_rows: node.estimate.rows }]
         }
         NodeKind::Limit(limit) if let NodeKind::Sort(sort) = &*below_projections(&limit.input).kind => {
-            let need = |scan| {
+            let NodeKind::Scan(scan) = &*below_projections(&sort.input).kind else { return Vec::new() };
+            let need = || {
                 let is_uniform = sort.keys.iter().all(|key| key.order.descending == sort.keys[0].order.descending);
                 let keys = sort.keys.iter().take(if is_uniform { MAX_KEYS } else { 1 });
                 let further_keys = keys.map(|key| column_name(scan, key.column)).collect::<Option<_>>()?;
                 Some(Need { scan, further_keys, wanted_rows: node.estimate.rows })
             };
-            Vec::from_iter(sort.input_scan().and_then(need))
+            Vec::from_iter(need())
         }
         NodeKind::HashJoin(join) => {
             let sides = Vec::from_iter(join.keys.iter().flat_map(|key| [key.outer.expr(), key.inner.expr()]));
@@ -155,6 +167,7 @@ fn join_needs<'a>(join: &Node, inputs: [&'a Node; 2], keys_of: impl Fn(&Scan) ->
 fn below_projections(node: &Node) -> &Node {
     match &*node.kind {
         NodeKind::Project(project) => below_projections(&project.input),
+        NodeKind::Columnar(block) => below_projections(&block.row_plan),
         NodeKind::Materialize(_) if let [input] = node.inputs()[..] => below_projections(input),
         _ => node,
     }
@@ -173,7 +186,7 @@ fn comparisons<'a>(scan: &'a Scan, conditions: impl Iterator<Item = &'a Expr>) -
             && name == "textlike"
         {
             let has_prefix = constant_text(pattern)?.starts_with(|first| !matches!(first, '%' | '_'));
-            return Some((key_of(scan, key).filter(|_| has_prefix)? + " text_pattern_ops", false));
+            return Some((key_of(scan, key).filter(|_| has_prefix)? + PATTERN_CLASS, false));
         }
 
         let (operator, left, right) = match &condition.kind {
@@ -184,10 +197,7 @@ fn comparisons<'a>(scan: &'a Scan, conditions: impl Iterator<Item = &'a Expr>) -
         };
         let strategy = operator.strategy.filter(|strategy| *strategy != Strategy::NotEqual)?;
 
-        let is_own = |part: &Expr| as_column(part).filter(|id| scan.columns.iter().any(|(own, _)| own == id));
-        let compared = |key: &Expr, value: &Expr| {
-            key_of(scan, key).filter(|_| value.find(0, &mut |part, _| is_own(part)).is_none())
-        };
+        let compared = |key: &Expr, value: &Expr| key_of(scan, key).filter(|_| !reads_scan(scan, value));
         Some((compared(left, right).or_else(|| compared(right, left))?, strategy == Strategy::Equal))
     })
 }

@@ -137,15 +137,22 @@ fn without_literals(sql: &str, depth: usize) -> String {
     let mut text = String::with_capacity(scanned.len());
     let mut copied = 0;
     loop {
+        let start = scanner.position;
         let token = match scanner.next() {
             Some(Some(token)) => token,
-            None if scanner.peek(0) == b'?' => {
-                scanner.position += 1;
+            None if scanned.as_bytes()[start] == b'?' => {
+                scanner.position = start + 1;
                 continue;
             }
             _ => break,
         };
-        let quoted = scanned.get(token.start..token.end).and_then(|word| word.strip_prefix('$')?.split_once('$'));
+        let word = scanned.get(token.start..token.end).unwrap_or_default();
+        // Numbers such as `0x1F` are left. One of digits alone is a position.
+        if word.starts_with(|first: char| first.is_ascii_digit()) && !word.bytes().all(|byte| byte.is_ascii_digit()) {
+            text.extend([&scanned[copied..token.start], "…"]);
+            copied = token.end;
+        }
+        let quoted = word.strip_prefix('$').and_then(|rest| rest.split_once('$'));
         if let Some((tag, code)) = quoted.and_then(|(tag, rest)| Some((tag, rest.strip_suffix(&format!("${tag}$"))?))) {
             let code = if depth > 0 { without_literals(code, depth - 1) } else { "…".to_owned() };
             text.extend([&scanned[copied..token.start], &format!("${tag}${code}${tag}$")]);
@@ -170,7 +177,7 @@ fn split_with_parameters(sql: &str) -> (String, &str) {
                     sql.get(token.start..token.end).and_then(|text| text.strip_prefix('$')?.parse::<u32>().ok());
                 number = number.max(parameter.unwrap_or(0).into());
             }
-            None if scanner.peek(0) == b'?' => scanner.position += 1,
+            None if sql.as_bytes()[start] == b'?' => scanner.position = start + 1,
             _ => break sql.floor_char_boundary(start),
         }
     };
@@ -598,7 +605,7 @@ mod tests {
         assert_ne!(id("-c"), id("c"));
         assert_eq!(with_parameters("SELECT $1, E'secret', 2"), "SELECT $1, $2, $3");
         assert_eq!(beginning_with_parameters("DO $a$ BEGIN p := 'secret'; END $a$"), "DO $a$ BEGIN p := $1; END $a$");
-        for cut in ["'secr", "E'secr", "$x$secr"] {
+        for cut in ["'secr", "E'secr", "$x$secr", "$x$?secr"] {
             assert_eq!(beginning_with_parameters(&format!("SELECT 1, {cut}")), "SELECT $1, …");
         }
     }

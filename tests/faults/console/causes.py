@@ -169,7 +169,7 @@ def run(cluster, checks, options):
                 remedy = find(console, checks, name.replace("_", " "), subject.format(*stores))
                 if remedy and not remedy.startswith("flaredb ctl"):
                     database.execute(*filter(None, remedy.split(";")))
-                    checks.say(f"       mended by {remedy}")
+                    checks.say(f"       its remedy has run: {remedy}")
 
 
 @contextlib.contextmanager

@@ -34,7 +34,8 @@ def run(cluster, checks, options):
     with contextlib.ExitStack() as stack:
         consoles = [stack.enter_context(Console(f"http://127.0.0.1:{port}/")) for port in cluster.http]
         probes = [stack.enter_context(WriteProbe(cluster, n, pause=0.5)) for n in range(cluster.count)]
-        for fault in [*faults, lose_quorum]:
+        # After a jump of all clocks the consoles rightly keep a warning.
+        for fault in sorted([*faults, lose_quorum], key=lambda fault: fault is chaos.all_clocks):
             wait_until_calm(cluster, consoles)
             green, silent = watch(consoles, probes, lambda fault=fault: fault(cluster, chance, FAULT_SECONDS))
             checks.at_most(

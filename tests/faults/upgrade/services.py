@@ -450,7 +450,9 @@ class Encryption(Service):
         cluster.write_keys(stage.writer, [key])
 
     def verify(self, stage):
-        for file in stage.cluster.folder.glob("node?/**/*"):
+        files = list(stage.cluster.folder.glob("node?/**/*"))
+        require(files, "the nodes have no files")
+        for file in files:
             try:
                 is_plain = file.is_file() and "Running Häuser".encode() in file.read_bytes()
             except FileNotFoundError:

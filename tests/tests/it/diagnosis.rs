@@ -149,8 +149,7 @@ async fn columnar_plans_show_expressions_as_postgresql_does() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
     let setup = "CREATE TABLE o (id int PRIMARY KEY, amount numeric(9, 2), note text, doc jsonb); \
-                 INSERT INTO o VALUES (7, 1, 'a', '{}'); SET flaredb.columnar = force; \
-                 SET plan_cache_mode = force_generic_plan; PREPARE p (int) AS SELECT count(*) FROM o WHERE id > $1";
+                 INSERT INTO o VALUES (7, 1, 'a', '{}'); SET flaredb.columnar = force";
     rows(&client, setup).await;
     for (query, line) in [
         (
@@ -160,11 +159,13 @@ async fn columnar_plans_show_expressions_as_postgresql_does() {
         ("SELECT note FROM o GROUP BY 1 ORDER BY avg(amount)", "Sort Key: avg(amount)"),
         ("SELECT 1 FROM o a JOIN o b ON a.note = upper(b.note) || 'x'", "(upper(b.note) || 'x'::text)"),
         ("SELECT id FROM o ORDER BY id = 0 OR 7 / id > 1", "Sort Key: ((id = 0) OR ((7 / id) > 1))"),
-        ("EXECUTE p (5)", "Index Cond: (id > $1)"),
+        ("SELECT count(*) FROM o WHERE id > 5", "Index Cond: (id > 5)"),
     ] {
         let plan = rows(&client, &format!("EXPLAIN (COSTS off) {query}")).await;
         assert!(plan.starts_with("Custom Scan (Columnar)") && plan.contains(line), "{plan}");
     }
+    let generic = rows(&client, "EXPLAIN (GENERIC_PLAN) SELECT count(*) FROM o WHERE note = $1").await;
+    assert!(generic.contains("Seq Scan on o") && generic.contains("Filter: (note = $1)"), "{generic}");
     let join = "EXPLAIN (ANALYZE, FORMAT json) SELECT 1 FROM o a JOIN o b USING (note)";
     assert!(rows(&client, join).await.contains("\"Hash Batches\": 1"));
 }

@@ -25,8 +25,8 @@ const SETUP: [&str; 8] = [
 /// Each query, with a word that EXPLAIN must show.
 const QUERIES: [(&str, &str); 29] = [
     ("SELECT count(*), count(n), sum(n), min(word), max(day), bool_or(ok) FROM t", "Stage"),
-    ("SELECT kind, sum(price * (1 - price)), avg(price), avg(kind) FROM t GROUP BY 1 ORDER BY 1", "NetworkShuffle"),
-    ("SELECT word, ok, count(*) FROM t WHERE day > '2000-01-20' GROUP BY 1, 2 ORDER BY 1, 2", "NetworkShuffle"),
+    ("SELECT kind, sum(price * (1 - price)), avg(price), avg(kind) FROM t GROUP BY 1 ORDER BY 1", "Exchange: by hash"),
+    ("SELECT word, ok, count(*) FROM t WHERE day > '2000-01-20' GROUP BY 1, 2 ORDER BY 1, 2", "Exchange: by hash"),
     ("SELECT kind, sum(100 * kind) FILTER (WHERE n > 500) FROM t GROUP BY 1 ORDER BY 1", "Stage"),
     ("SELECT count(*), sum(kind::float8) FROM t WHERE kind = 0 OR 100 / kind > 40", "Stage"),
     ("SELECT id FROM t WHERE kind <> 0 AND 100 / kind > 40 ORDER BY n, id LIMIT 3", "Stage"),
@@ -36,7 +36,7 @@ const QUERIES: [(&str, &str); 29] = [
     ("SELECT id FROM t WHERE n < 20 AND md5(word) < '8' ORDER BY md5(word), id LIMIT 30", "Stage"),
     ("SELECT DISTINCT ON (kind) kind, id FROM t ORDER BY kind, price DESC, id", "Stage"),
     ("SELECT kind, percentile_disc(0.5) WITHIN GROUP (ORDER BY id) FROM t GROUP BY 1 ORDER BY 1", "Stage"),
-    ("SELECT id, rank() OVER (PARTITION BY word ORDER BY n) FROM t ORDER BY 1 LIMIT 40", "NetworkShuffle"),
+    ("SELECT id, rank() OVER (PARTITION BY word ORDER BY n) FROM t ORDER BY 1 LIMIT 40", "Exchange: by hash"),
     ("SELECT to_char(date_trunc('day', at), 'DD TZ'), count(*) FROM p GROUP BY 1 ORDER BY 1", "Stage"),
     ("SELECT count(*), sum(b.id) FROM t a JOIN t b ON a.n = b.n", "Partitioned: true"),
     ("SELECT count(*) FROM p JOIN t ON x = price::float8", "Stage"),

@@ -107,6 +107,7 @@ impl ExprWriter {
         let arguments = Vec::from_iter(call.expressions().iter().map(|argument| self.expr(argument))).join(", ");
         match (call.fun().name(), arguments.as_str()) {
             ("count", "1") => "count(*)".to_owned(),
+            ("first_value", _) => arguments,
             (name, _) => format!("{name}({}{arguments})", if call.is_distinct() { "DISTINCT " } else { "" }),
         }
     }

@@ -67,7 +67,8 @@ fn sum(metrics: &MetricsSet, name: &str) -> Option<usize> {
     values.map(|metric| metric.value().as_usize()).reduce(|sum, value| sum + value)
 }
 
-fn add_spills(operator: &mut ColumnarOperator, metrics: &MetricsSet) {
+fn add_memory(operator: &mut ColumnarOperator, metrics: &MetricsSet) {
+    operator.hash_table_bytes += sum(metrics, crate::join_runner::TABLE_BYTES).unwrap_or(0);
     operator.spilled_files += metrics.spill_count().unwrap_or(0);
     operator.spilled_bytes += metrics.spilled_bytes().unwrap_or(0);
 }
@@ -113,8 +114,7 @@ impl Describer {
         operator.estimated_rows = estimates.of(node).or(operator.estimated_rows);
         operator.rows = metrics.output_rows().or(operator.rows);
         operator.time += metrics.elapsed_compute().map_or(Duration::ZERO, |nanos| Duration::from_nanos(nanos as u64));
-        operator.hash_table_bytes += sum(&metrics, "build_mem_used").unwrap_or(0);
-        add_spills(&mut operator, &metrics);
+        add_memory(&mut operator, &metrics);
         operator
     }
 
@@ -124,7 +124,7 @@ impl Describer {
             self.writer.define(&column.alias, self.writer.expr(&column.expr));
         }
         input.rows = input.rows.or(metrics.output_rows());
-        add_spills(&mut input, metrics);
+        add_memory(&mut input, metrics);
         input
     }
 

@@ -75,6 +75,9 @@ impl TreeBuilder<'_> {
                 let written = self.written_conditions(table.id, alias, key_conditions.len());
                 let (index_conditions, filter) = written.unzip();
                 let filter = filter.filter(|_| !operator.filter.is_empty());
+                let unbounded =
+                    || operator.filter.iter().filter(|condition| !key_conditions.contains(condition)).cloned();
+                let filter = filter.or_else(|| Some(Property::all_of(unbounded().collect())));
                 let index_conditions = index_conditions.unwrap_or_else(|| Property::all_of(key_conditions.clone()));
                 (
                     self.on_relation(node, &table.schema, &table.name, alias)

@@ -19,7 +19,7 @@ use pg::{
 use table::{reader::Reader, spill::SpillSpace, statistics::TableStatistics};
 
 use super::Node;
-use crate::explain::Properties;
+use crate::plan::Properties;
 
 /// The values of the settings `flaredb.columnar` and `flaredb.distribute`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

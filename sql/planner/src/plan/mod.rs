@@ -10,6 +10,7 @@ mod modify;
 mod nextval;
 mod node;
 mod past_scan;
+mod property;
 mod read_ranges;
 mod recheck;
 mod scan;
@@ -22,6 +23,7 @@ pub use modify::*;
 pub use node::*;
 pub use past_scan::*;
 pub use pg::eval::{ColumnId, Scalar, SubplanId};
+pub use property::*;
 pub use recheck::*;
 pub use scan::*;
 

@@ -294,9 +294,11 @@ pub async fn status_of_all(gateway: &gateway::Gateway) -> SqlResult<Vec<Subscrip
                 is_running,
                 tables_copying: overview.tables_copying() as u32,
                 lag: overview.lag(client, &txn),
-                error: overview.report.failure.as_ref().map(|failure| match failure.detail.as_str() {
-                    "" => failure.message.clone(),
-                    detail => format!("{}: {detail}", failure.message),
+                error: overview.report.failure.as_ref().map(|failure| {
+                    // The context names the table, and the LSN that SKIP needs.
+                    let parts =
+                        [&failure.message, &failure.detail, &failure.context].map(|part| part.trim_end_matches('.'));
+                    Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(": ")
                 }),
             });
         }

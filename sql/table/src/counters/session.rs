@@ -188,10 +188,10 @@ impl SessionCounters {
         self.rows_claimed.fetch_add(rows, Ordering::Relaxed);
     }
 
-    /// Notes a wasteful scan of the running statement. Only its first few are kept.
+    /// Notes a wasteful scan of the running statement. Only its first few are kept, and one for each index.
     pub fn record_wasteful_scan(&self, scan: WastefulScan) {
         let mut scans = self.wasteful_scans.lock();
-        if scans.len() < MAX_WASTEFUL_SCANS {
+        if scans.len() < MAX_WASTEFUL_SCANS && scans.iter().all(|other| other.candidate != scan.candidate) {
             scans.push(scan);
         }
         self.has_wasteful_scans.store(true, Ordering::Relaxed);

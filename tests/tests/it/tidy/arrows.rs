@@ -28,14 +28,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("table", &["proto", "kv", "pg", "analyzer", "catalog", "memory"]),
     ("planner", &["proto", "kv", "pg", "analyzer", "catalog", "table"]),
     ("executor", &["proto", "kv", "plpgsql", "pg", "analyzer", "catalog", "memory", "table", "planner"]),
-    ("columnar", &["proto", "kv", "pg", "catalog", "memory", "table", "planner", "interchange"]),
+    ("columnar", &["proto", "kv", "pg", "analyzer", "catalog", "memory", "table", "planner", "interchange"]),
     ("syntax", &["proto", "kv", "pg", "analyzer", "catalog"]),
     ("scalar", &["pg", "analyzer", "catalog", "table", "syntax"]),
     ("copy_format", &["pg", "catalog", "memory", "table", "scalar"]),
     ("interchange", &["pg", "catalog", "memory", "table"]),
     ("gateway", &["proto", "kv", "pg", "catalog", "memory", "table", "planner", "syntax"]),
     ("replication", &["proto", "kv", "pg", "catalog", "memory", "table", "gateway"]),
-    ("diagnosis", &["proto", "kv", "pg", "catalog", "table", "gateway"]),
+    ("diagnosis", &["proto", "kv", "pg", "analyzer", "catalog", "table", "gateway"]),
     (
         "system",
         &[
