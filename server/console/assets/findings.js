@@ -29,12 +29,13 @@ export function findingGaps({ is_kept, unexamined_databases }) {
 }
 
 export function findingEntry({ kind, database, summary, evidence, advice, remedy, statement, seen_ms }) {
-  const place = [database && `in database ${database}`, `seen at ${format.time(seen_ms)}`].filter(Boolean).join(" · ");
+  const place = [database && `Database ${database}`, `last seen at ${format.time(seen_ms)}`].filter(Boolean).join(" · ");
   return h(
     ".diagnosis",
-    h("", badge(kind, "warn"), " ", h("b", summary), h("span.muted", ` ${place}`)),
+    h("", badge(kind, "warn"), " ", h("b", summary)),
+    h(".muted", place),
     h("p", evidence),
-    statement && h("p", statementCell(statement)),
+    statement && h("p", h("span.muted", "A statement that it concerns:"), statementCell(statement)),
     h("p.muted", advice),
     h("pre", remedy),
   );

@@ -15,6 +15,7 @@ NEEDED_BY = {
     "dropped data": "purge",
     "eventual writes": "key_values",
     "Flight SQL port": "flight_sql",
+    "history of waits": "read-waits",
     "GC safe point": "garbage_collection",
     "gRPC port": "transfers",
     "heartbeats": "readiness",

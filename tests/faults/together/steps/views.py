@@ -45,3 +45,14 @@ def read_backups(turn):
 def read_tasks(turn):
     running = "SELECT count(*) = 3 FROM flaredb.tasks WHERE name = 'heartbeats' AND state = 'running'"
     until("flaredb.tasks shows the heartbeats of all nodes", lambda: turn.sql.value(running))
+
+
+@step("view wait_history", "view findings", since=9)
+def read_waits(turn):
+    started = turn.sql.value("SELECT now()::text FROM pg_sleep(2)")
+    sampled = (
+        f"SELECT count(*) > 0 FROM flaredb.wait_history WHERE wait_event = 'PgSleep' AND sample_time >= '{started}'"
+    )
+    until("flaredb.wait_history shows a sleep", lambda: turn.sql.value(sampled))
+    complete = "SELECT count(*) = count(remedy) FROM flaredb.findings"
+    until("each finding has a remedy", lambda: turn.sql.value(complete))

@@ -28,7 +28,7 @@ async fn secondary_indexes_are_split() {
     let starts =
         |index| format!("SELECT start_pretty FROM flaredb.regions WHERE index_name = '{index}' ORDER BY start_key");
     assert!(rows(&client, &starts("t_city")).await.ends_with("('k')\n('p', 40)"));
-    assert_eq!(rows(&client, &starts("t_code_key")).await, "start of t\n(100)\n(200)");
+    assert_eq!(rows(&client, &starts("t_code_key")).await, "start of t_code_key\n(100)\n(200)");
     assert_eq!(rows(&client, &starts("t_upper")).await.lines().count(), 1);
 
     rows(&client, "SET enable_seqscan = off").await;
