@@ -1,6 +1,6 @@
 """A rolling upgrade, a rollback and a second upgrade of three nodes under load, with every feature in use.
 
-    ./dev faults upgrade [--old BINARY] [--certificates] [--seconds 420] [--rate 100] [--restores NAME,…]
+    ./dev faults upgrade [--old BINARY] [--certificates] [--seconds 540] [--rate 100] [--restores NAME,…]
 
 The old build is BINARY, or else the light build, which then claims only the old cluster version. It founds an encrypted
 cluster, sets up all that `features.py` and `services.py` list, takes two backups and sets a schedule. The nodes then go
@@ -267,7 +267,7 @@ def arguments():
         "--old", type=pathlib.Path, metavar="BINARY", help="the build to upgrade from; by default the light one"
     )
     parser.add_argument(
-        "--seconds", type=int, default=420, help="the duration of the bank workload; it must outlast all restarts"
+        "--seconds", type=int, default=540, help="the duration of the bank workload; it must outlast all restarts"
     )
     # The limit keeps the bank's history small enough to check.
     parser.add_argument("--rate", type=int, default=100, help="transactions a second, of the bank and of the writer")

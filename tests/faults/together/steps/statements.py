@@ -122,6 +122,7 @@ def flash_back(turn):
     turn.sql.run(f"CREATE TABLE {name} AS SELECT generate_series(1, 10) AS k")
     turn.sql.run(f"DROP TABLE {name}")
     turn.sql.run(f"FLASHBACK TABLE {name} TO BEFORE DROP")
+    turn.sql.run("SELECT flaredb.resume_jobs(current_database())")
     # Otherwise the job would hold the safe point back for a day.
     turn.sql.run("SELECT flaredb.cancel_job(job_id) FROM flaredb.jobs WHERE undo_as_of IS NOT NULL")
     turn.sql.expect(f"SELECT count(*) FROM {name}", 10)
@@ -147,14 +148,14 @@ def steer_job(turn):
     job = until("a job deletes", lambda: turn.sql.value(f"SELECT max(job_id) {jobs} AND finished IS NULL"))
 
     turn.sql.run("SELECT flaredb.pause_job(%s)", job)
-    turn.source.ctl("job", "resume", str(job))
-    turn.source.ctl("job", "pause", str(job))
-    states = {listed["id"]: listed["state"] for listed in turn.source.ctl("job", "list")}
+    turn.source.ctl("job resume", str(job))
+    turn.source.ctl("job pause", str(job))
+    states = {listed["id"]: listed["state"] for listed in turn.source.ctl("job list")}
     require(states.get(job) == "paused", f"the job {job} is not paused: {states}")
     yield
 
     turn.sql.run("SELECT flaredb.resume_job(%s)", job)
-    turn.source.ctl("job", "cancel", str(job))
+    turn.source.ctl("job cancel", str(job))
     turn.sql.run(f"DROP TABLE {name}")
 
 
