@@ -148,14 +148,14 @@ def steer_job(turn):
     job = until("a job deletes", lambda: turn.sql.value(f"SELECT max(job_id) {jobs} AND finished IS NULL"))
 
     turn.sql.run("SELECT flaredb.pause_job(%s)", job)
-    turn.source.ctl("job resume", str(job))
-    turn.source.ctl("job pause", str(job))
+    turn.source.call("ctl job resume", job)
+    turn.source.call("ctl job pause", job)
     states = {listed["id"]: listed["state"] for listed in turn.source.ctl("job list")}
     require(states.get(job) == "paused", f"the job {job} is not paused: {states}")
     yield
 
     turn.sql.run("SELECT flaredb.resume_job(%s)", job)
-    turn.source.ctl("job cancel", str(job))
+    turn.source.call("ctl job cancel", job)
     turn.sql.run(f"DROP TABLE {name}")
 
 
